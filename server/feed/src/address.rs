@@ -98,17 +98,17 @@ impl Address {
         Ok(self.connect_as(&self.name, settings).await?.0)
     }
 
-    /// As [`Address::connect`], with another `application_name`. Also returns the server, unless it is a
-    /// standby.
+    /// As [`Address::connect`], with another `application_name`. Also returns the server. A standby has no
+    /// id, so the feed connects again if it is promoted.
     pub(super) async fn connect_as(
         &self,
         name: &str,
         settings: &[(&'static str, String)],
-    ) -> Result<(PgConnection, Option<Followed>), SessionError> {
+    ) -> Result<(PgConnection, Followed), SessionError> {
         let (mut login, generation) = self.own_session(name).await?;
         configure(&mut login, &[settings, &[unread_limit()]].concat()).await?;
-        let followed = login.reached.take().map(|reached| Followed { server: reached.server, generation });
-        Ok((login.into_connection(STATEMENTS).await?, followed))
+        let server = login.reached.take().map_or("a standby".into(), |reached| reached.server);
+        Ok((login.into_connection(STATEMENTS).await?, Followed { server, generation }))
     }
 
     /// Opens an ordinary connection, but not to a standby. After a failover, the primary's name can

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use forebay_origin::TableName;
 use forebay_origin::internals::{SessionError, session_error};
 use sqlx::AssertSqlSafe;
-use sqlx::postgres::PgConnection;
+use sqlx::postgres::{PgConnection, PgRow};
 
 /// How long a statement waits for a lock. The application's statements may queue behind it meanwhile.
 const LOCK_WAIT: Duration = Duration::from_millis(200);
@@ -19,6 +19,13 @@ const PATIENCE: usize = 2;
 const IMPATIENT_WAIT: Duration = Duration::from_millis(1);
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The SQLSTATEs of an undefined table, function and type.
+const UNDEFINED: [&str; 3] = ["42P01", "42883", "42704"];
+
+/// Adds the schemas of the loads to the search path, until the end of the transaction.
+const WIDEN_PATH: &str = "SELECT WHERE set_config('search_path', \
+    concat_ws(',', 'pg_catalog', nullif(current_setting('forebay.search_path'), '')), true) IS NULL";
 
 /// A series of transactions, with their progress in the log.
 pub(super) struct Steps {
@@ -49,7 +56,7 @@ impl Steps {
         let lock = table.filter(|_| self.failed < PATIENCE).map(lock).unwrap_or_default();
         // Statements that are sent together are one transaction.
         let sql = format!("SET LOCAL synchronous_commit = {flush}; {lock}; {wait}; {statements}");
-        let result = sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection).await.map(drop).map_err(session_error);
+        let result = execute(connection, &sql).await.map(drop);
         match &result {
             Ok(()) => self.done += 1,
             Err(SessionError::Statement { .. }) => self.failed += 1,
@@ -61,4 +68,22 @@ impl Steps {
         }
         Ok(result)
     }
+}
+
+/// Runs DDL as one transaction. An administrator's event trigger can need the role's search path, so
+/// the statements then run again with it. They must give each function arguments of its exact types.
+pub(super) async fn execute(connection: &mut PgConnection, statements: &str) -> Result<Vec<PgRow>, SessionError> {
+    let result = run(connection, statements.to_owned()).await;
+    let is_undefined =
+        matches!(&result, Err(SessionError::Statement { code, .. }) if UNDEFINED.contains(&code.as_str()));
+    // The statements may have begun a transaction.
+    let enabled = "ROLLBACK; SELECT FROM pg_event_trigger WHERE evtenabled <> 'D'";
+    if !is_undefined || run(connection, enabled.to_owned()).await?.is_empty() {
+        return result;
+    }
+    run(connection, format!("{WIDEN_PATH}; {statements}")).await
+}
+
+async fn run(connection: &mut PgConnection, sql: String) -> Result<Vec<PgRow>, SessionError> {
+    sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(connection).await.map_err(session_error)
 }

@@ -241,7 +241,7 @@ impl Examined {
     ) -> Result<(), SessionError> {
         let present = Present::look_up(connection, &self.name, &survey.tables).await?;
         let plan = TriggerPlan::new(&self.name, &survey.tables, &present, false);
-        self.advice.extend(plan.superseded(&present).into_iter().chain(present.exposure()));
+        self.advice.extend(plan.superseded(&present).into_iter().chain(present.exposure(&survey.tables)));
         let mut shared = script(&plan.shared);
         if !shared.is_empty() {
             self.comment("the triggers of the feed \"notify\" append their changes to this table");

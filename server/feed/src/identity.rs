@@ -9,7 +9,7 @@
 mod members;
 pub(super) mod record;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use forebay_origin::ReplicaIdentity;
@@ -17,7 +17,9 @@ use forebay_origin::internals::{SessionError, literal, session_error};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row};
 
+use crate::ddl;
 pub(super) use members::Member;
+use record::Reader;
 
 /// The feed reads no changes while it alters tables, so it leaves the rest to a later turn.
 const LONGEST_TURN: Duration = Duration::from_secs(2);
@@ -39,6 +41,8 @@ pub(crate) struct Identities {
     pause: Duration,
     /// The reasons why the last turn has not altered these members, by their oids.
     failures: BTreeMap<i64, String>,
+    /// The members that keep `FULL` only for another publication, and that the log has named.
+    kept: BTreeSet<i64>,
 }
 
 /// The decision about a table that needs `FULL`.
@@ -62,6 +66,7 @@ impl Identities {
             is_check: false,
             pause: FIRST_PAUSE,
             failures: BTreeMap::new(),
+            kept: BTreeSet::new(),
         }
     }
 
@@ -135,12 +140,12 @@ impl Identities {
         );
         let sql = format!(
             "SET LOCAL lock_timeout = 10; SET LOCAL synchronous_commit = local; DO {}; DO {}; \
-             SELECT EXISTS (SELECT FROM pg_catalog.pg_class WHERE oid = {oid} AND relreplident = 'f')",
+             SELECT EXISTS (SELECT FROM pg_catalog.pg_class WHERE oid = '{oid}' AND relreplident = 'f')",
             literal(&record::creation(&self.feed_name)),
             literal(&block),
         );
-        let rows = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(connection).await;
-        match rows.and_then(|rows| rows.last().map_or(Ok(false), |row| row.try_get(0))).map_err(session_error) {
+        let rows = ddl::execute(connection, &sql).await;
+        match rows.and_then(|rows| rows.last().map_or(Ok(false), |row| row.try_get(0).map_err(session_error))) {
             Ok(true) => Ok(None),
             Ok(false) => Ok(Some(format!("{name} has been in use at each try so far"))),
             Err(error @ SessionError::Statement { .. }) => Ok(Some(format!("the database refuses it: {error}"))),
@@ -150,8 +155,8 @@ impl Identities {
 
     /// Restores the identity of each altered table for which `FULL` is no longer harmless. Returns false if
     /// another attempt is needed.
-    pub(super) async fn undo_harm(&self, connection: &mut PgConnection) -> Result<bool, SessionError> {
-        let Some(recorded) = record::read(connection, &self.feed_name).await? else { return Ok(true) };
+    pub(super) async fn undo_harm(&mut self, connection: &mut PgConnection) -> Result<bool, SessionError> {
+        let Some(recorded) = record::read(connection, &self.feed_name, Reader::Feed).await? else { return Ok(true) };
         if let Err(error) =
             sqlx::raw_sql(AssertSqlSafe(record::cleanup(&self.feed_name))).execute(&mut *connection).await
         {
@@ -160,15 +165,20 @@ impl Identities {
         let mut is_done = true;
         for altered in recorded {
             let Some(harm) = altered.member.harm().or_else(|| altered.member.drawback()) else { continue };
-            // Another publication may rely on `FULL` for a table without a key.
-            let Some(first) =
-                (if altered.lacks_identity { altered.member.unpublishing() } else { Some(String::new()) })
-            else {
+            let first = if altered.lacks_identity { altered.member.unpublishing() } else { Some(String::new()) };
+            let Some(first) = first.filter(|_| !altered.member.is_relied_on()) else {
+                if self.kept.insert(altered.member.oid) {
+                    let fix = altered.restoration;
+                    tracing::warn!(
+                        fix,
+                        "REPLICA IDENTITY FULL stays for a publication that may rely on it, although {harm}"
+                    );
+                }
                 continue;
             };
             let settings = "SET LOCAL lock_timeout = 100; SET LOCAL synchronous_commit = local";
             let sql = format!("{settings}; {first}{}", altered.restoration);
-            match sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *connection).await.map_err(session_error) {
+            match ddl::execute(connection, &sql).await {
                 Ok(_) => tracing::warn!("the change feed has undone REPLICA IDENTITY FULL, because {harm}"),
                 Err(error @ SessionError::Statement { .. }) => {
                     tracing::error!(%error, fix = altered.restoration, "REPLICA IDENTITY FULL cannot be undone yet, and {harm}");

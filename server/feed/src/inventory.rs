@@ -5,14 +5,14 @@
 
 use std::time::{Duration, Instant};
 
-use forebay_origin::internals::{Name, SessionError, literal, session_error};
+use forebay_origin::internals::{Name, SessionError, literal};
 use forebay_origin::{Feed, OriginConfig};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use sqlx::AssertSqlSafe;
 
+use super::ddl;
 use super::footprint::{Footprint, FootprintError};
-use super::identity::record::{self, Altered};
+use super::identity::record::{self, Altered, Reader};
 use super::lasting::is_passing;
 use super::notify::triggers::Present;
 use super::sqlite;
@@ -89,6 +89,21 @@ pub fn remove_feed_objects(config: &OriginConfig) -> BoxFuture<'_, Result<Invent
     .boxed()
 }
 
+/// Restores the replica identities that the feed has set, after its publication is gone. Returns the
+/// objects that stay in the database.
+///
+/// # Errors
+/// When the primary does not respond, or refuses a query.
+pub fn restore_identities(config: &OriginConfig) -> BoxFuture<'_, Result<Inventory, FootprintError>> {
+    async move {
+        if !config.is_sqlite() {
+            Footprint::look_up(config).await?.add_identities(&mut Inventory::default(), true).await?;
+        }
+        list_feed_objects(config).await
+    }
+    .boxed()
+}
+
 impl Footprint {
     async fn inventory(&mut self) -> Result<Inventory, SessionError> {
         let Footprint { connection, name } = self;
@@ -115,7 +130,9 @@ impl Footprint {
     /// Lists the altered tables and their record. With `restores`, each table gets its former identity,
     /// unless a publication may rely on `FULL`. The record is dropped when no table needs it.
     async fn add_identities(&mut self, inventory: &mut Inventory, restores: bool) -> Result<(), SessionError> {
-        let Some(altered) = record::read(&mut self.connection, &self.name).await? else { return Ok(()) };
+        let Some(altered) = record::read(&mut self.connection, &self.name, Reader::Command).await? else {
+            return Ok(());
+        };
         let mut needs_record = false;
         for Altered { member, restoration: removal, .. } in altered {
             let description = format!("REPLICA IDENTITY FULL of {}", member.name);
@@ -159,8 +176,7 @@ impl Footprint {
     async fn run(&mut self, statement: &str) -> Result<Option<String>, SessionError> {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let done = sqlx::raw_sql(AssertSqlSafe(statement.to_owned())).execute(&mut self.connection).await;
-            match done.map_err(session_error) {
+            match ddl::execute(&mut self.connection, statement).await {
                 Ok(_) => return Ok(None),
                 Err(error) if is_passing(&error) && Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
                 Err(error @ SessionError::Statement { .. }) => return Ok(Some(error.to_string())),

@@ -81,7 +81,7 @@ pub use wal::slot::ListedSlot;
 pub use witness::Endpoints;
 
 pub use examine::{examine, feed_sql, try_feeds};
-pub use inventory::{FeedObject, Inventory, list_feed_objects, remove_feed_objects};
+pub use inventory::{FeedObject, Inventory, list_feed_objects, remove_feed_objects, restore_identities};
 
 use forebay_origin::{Fault, Feed, Origin};
 use futures_util::FutureExt;

@@ -302,9 +302,7 @@ impl Outlet {
             ),
         ];
         let (mut control, followed) = self.ask(address.connect_as(&self.connection_name(), &settings)).await?;
-        if let Some(followed) = followed {
-            self.witness.follow(followed);
-        }
+        self.witness.follow(followed);
         self.ask(self.end_earlier_terms(&mut control)).await?;
         Ok(control)
     }

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use forebay_origin::TableName;
 use forebay_origin::internals::{SessionError, session_error};
+use forebay_origin::{Feed, TableName};
 use sqlx::postgres::PgConnection;
 
 use super::ddl;
@@ -47,10 +47,11 @@ pub(super) struct Ownership {
 }
 
 impl Outlet {
-    /// Gives the login's objects to the keeper, if there is one. Returns true if it has altered any.
+    /// Gives the login's objects of this feed to the keeper, if there is one. Returns true if it has altered any.
     pub(super) async fn hand_over(
         &mut self,
         control: &mut PgConnection,
+        kind: Feed,
         tables: &BTreeMap<TableName, Table>,
     ) -> Result<bool, SessionError> {
         if self.ownership.is_refused || tables.is_empty() {
@@ -59,7 +60,10 @@ impl Outlet {
         let (feed, oids) = (&self.config.name, Vec::from_iter(tables.values().map(|table| table.oid)));
         let keeper = sqlx::query_scalar(KEEPER).bind(oids).fetch_optional(&mut *control).await;
         let Some(keeper): Option<String> = keeper.map_err(session_error)? else { return Ok(false) };
-        let patterns = (format!("^{feed}_(feed|triggers(_{TAG})?)$"), format!("^{feed}(-{TAG})?$"));
+        let patterns = match kind {
+            Feed::Wal => (format!("^{feed}_feed$"), Some(format!("^{feed}(-{TAG})?$"))),
+            _ => (format!("^{feed}_triggers(_{TAG})?$"), None),
+        };
         let objects = sqlx::query_scalar(OBJECTS).bind(patterns.0).bind(patterns.1).bind(MARK).fetch_all(&mut *control);
         let objects: Vec<String> = objects.await.map_err(session_error)?;
         if objects.is_empty() || !self.restores.may_alter(control).await? {

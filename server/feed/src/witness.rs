@@ -17,11 +17,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use forebay_origin::internals::{Endpoint, Generation, Probe, ProbeOutcome};
+use forebay_origin::internals::{Endpoint, FeedToken, Generation, Probe, ProbeOutcome};
 use forebay_origin::{Origin, ServerId, Xid};
 use futures_util::future::{OptionFuture, join};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::status::Health;
 
@@ -57,6 +57,7 @@ pub struct Endpoints {
     /// `None` if the loads have the same URL.
     of_loads: Option<Arc<Endpoint>>,
     interval: Duration,
+    _tokens: [FeedToken; 2],
 }
 
 /// Compares the server of one feed with the results of probes.
@@ -67,6 +68,8 @@ pub(super) struct Witness {
     /// `None` while the feed has no connection.
     followed: watch::Sender<Option<Followed>>,
     evidence: Mutex<Evidence>,
+    /// Signals that a probe has reached another primary than the followed one.
+    other_server: Notify,
     health: Arc<Health>,
 }
 
@@ -104,6 +107,7 @@ impl Endpoints {
     pub(super) fn of(origin: &Origin) -> Endpoints {
         let (of_feeds, of_loads) = (Arc::clone(origin.endpoint_of_feeds()), origin.endpoint_of_loads());
         Endpoints {
+            _tokens: [of_feeds.feed_token(), of_loads.feed_token()],
             of_loads: (!Arc::ptr_eq(&of_feeds, of_loads)).then(|| Arc::clone(of_loads)),
             of_feeds,
             interval: origin.unfollowed_ttl().max(LEAST_LIMIT).mul_f64(SHARE_OF_LIMIT),
@@ -122,8 +126,8 @@ impl Endpoints {
 
 impl Witness {
     pub(super) fn new(endpoints: Option<Endpoints>, health: &Arc<Health>) -> Witness {
-        let (followed, evidence) = Default::default();
-        Witness { endpoints, followed, evidence, health: Arc::clone(health) }
+        let (followed, evidence, other_server) = Default::default();
+        Witness { endpoints, followed, evidence, other_server, health: Arc::clone(health) }
     }
 
     /// Notes the server of a connection, if it is the first one of the feed's attempt.
@@ -156,6 +160,7 @@ impl Witness {
             let outdated = self.endpoints.as_ref().zip(generation).map(|(it, known)| it.of_feeds.outdates(known));
             tokio::select! {
                 Some(()) = OptionFuture::from(outdated) => break,
+                () = self.other_server.notified() => break,
                 _never_closed = changes.changed() => {}
             }
         }
@@ -231,7 +236,12 @@ impl Witness {
         let is_alert = self.evidence.lock().is_alert();
         let verdict = match &of_feeds.outcome {
             // The feed connects again, and the verdict about its next connection must stand.
-            _ if is_other(of_feeds) => return Err(MOVED.to_owned()),
+            _ if is_other(of_feeds) => {
+                if server.is_some() && server == self.server().as_ref() && self.has_other_server() {
+                    self.other_server.notify_waiters();
+                }
+                return Err(MOVED.to_owned());
+            }
             _ if of_loads.is_some_and(is_other) => Err(SPLIT.to_owned()),
             ProbeOutcome::Primary(_) => Ok(of_loads.map_or(of_feeds.at, |it| it.at.min(of_feeds.at))),
             // Without the cache, a server with too many connections would get even more.
@@ -256,6 +266,10 @@ impl Witness {
         let mut evidence = self.evidence.lock();
         evidence.proven_at = evidence.proven_at.max(verdict.as_ref().ok().copied());
         evidence.is_in_doubt = verdict.is_err();
+        // An alert outlasts failing logins, because the commits at a former primary may be Forebay's own.
+        if evidence.is_in_doubt && evidence.sign_at.is_some_and(|at| at.elapsed() < ALERT) {
+            evidence.sign_at = Some(Instant::now());
+        }
         self.health.set_doubt(verdict.err());
     }
 }

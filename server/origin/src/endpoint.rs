@@ -23,6 +23,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::connect::{LoginError, Purpose};
 use crate::session::{Connector, SessionError};
+pub(crate) use servers::ReturnPolicy;
 use servers::{Arrival, Servers};
 
 /// The least time between the starts of two probes, because each costs the server a process.
@@ -39,6 +40,9 @@ pub struct Endpoint {
     /// The time limit for a probe at one host.
     timeout: Duration,
     servers: Mutex<Servers>,
+    return_policy: Mutex<ReturnPolicy>,
+    /// Each feed of this node has a clone.
+    feeds: FeedToken,
     generation: watch::Sender<Generation>,
     settings_changes: watch::Sender<()>,
     latest: Mutex<Option<Arc<Probe>>>,
@@ -46,6 +50,10 @@ pub struct Endpoint {
     probing: tokio::sync::Mutex<Option<Instant>>,
     probe_wanted: Notify,
 }
+
+/// Shows that this node is the feed leader, which decides on a return to a former primary.
+#[derive(Debug, Clone, Default)]
+pub struct FeedToken(Arc<()>);
 
 /// One database on one running server. A copy of a server differs from it, and so does its next start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +67,8 @@ pub struct Generation(u64);
 #[derive(Debug, Clone)]
 pub struct Reached {
     pub server: ServerId,
+    /// The server's own address and port, which outlast its restart.
+    pub(crate) host: String,
     /// The session's settings on which the result of a query can depend.
     pub(crate) settings: String,
     pub(crate) is_read_only: bool,
@@ -88,7 +98,36 @@ pub enum ProbeOutcome {
 impl Endpoint {
     pub(crate) fn new(connector: Connector, shown_url: String, timeout: Duration) -> Endpoint {
         let (servers, generation, settings_changes, latest, probing, probe_wanted) = Default::default();
-        Endpoint { connector, shown_url, timeout, servers, generation, settings_changes, latest, probing, probe_wanted }
+        let (return_policy, feeds) = Default::default();
+        Endpoint {
+            connector,
+            shown_url,
+            timeout,
+            servers,
+            return_policy,
+            feeds,
+            generation,
+            settings_changes,
+            latest,
+            probing,
+            probe_wanted,
+        }
+    }
+
+    /// A feed keeps the token while it is open.
+    pub fn feed_token(&self) -> FeedToken {
+        self.feeds.clone()
+    }
+
+    pub(crate) fn set_return_policy(&self, policy: ReturnPolicy) {
+        *self.return_policy.lock() = policy;
+    }
+
+    fn return_policy(&self) -> ReturnPolicy {
+        match *self.return_policy.lock() {
+            ReturnPolicy::AfterFeeds if Arc::strong_count(&self.feeds.0) > 1 => ReturnPolicy::AfterDelay,
+            policy => policy,
+        }
     }
 
     /// Notes a login that started at `began`. `reached` is `None` for a standby.
@@ -98,9 +137,10 @@ impl Endpoint {
     pub fn admit(&self, reached: Option<&Reached>, began: Instant) -> Result<Generation, SessionError> {
         let mut servers = self.servers.lock();
         let url = &self.shown_url;
-        let arrival = reached.map_or(Arrival::Same, |reached| servers.arrive(reached, Instant::now()));
+        let has_other_settings = reached.is_some_and(|reached| servers.has_other_settings(reached));
+        let arrival = reached.map_or(Arrival::Same, |it| servers.arrive(it, self.return_policy(), Instant::now()));
         match arrival {
-            Arrival::Same => {}
+            Arrival::Same | Arrival::Tolerated => {}
             Arrival::OtherSettings => {
                 tracing::info!("new sessions at {url} have other settings, so open ones are closed")
             }
@@ -108,18 +148,20 @@ impl Endpoint {
                 tracing::info!("{url} leads to another server or a restarted one, so open connections are closed")
             }
             Arrival::Return => tracing::warn!(
-                "{url} leads to a former primary again, so the node goes back to it; it may lack recent commits"
+                "{url} leads to a former primary again, so the node goes back to it; unless it has caught up, it lacks recent commits"
             ),
-            Arrival::EarlyReturn => {
-                let problem = "the address leads to the former primary again, which was left a moment ago";
+            Arrival::Refused => {
+                let problem = "the address leads to a former primary again; let it lead to the present one";
                 self.note(Instant::now(), ProbeOutcome::Refused(problem.to_owned()));
                 return Err(SessionError::Unreachable(problem.to_owned()));
             }
         }
-        if arrival != Arrival::Same {
+        if !matches!(arrival, Arrival::Same | Arrival::Tolerated) {
             self.generation.send_modify(|generation| generation.0 += 1);
         }
-        if reached.is_some_and(|reached| servers.replace_settings(&reached.settings)) {
+        // A feed leader of an earlier release announces no server, so its gap may precede this move.
+        let is_unannounced = matches!(arrival, Arrival::OtherServer | Arrival::Return) && servers.followed().is_none();
+        if has_other_settings && arrival != Arrival::Tolerated || is_unannounced {
             self.settings_changes.send_replace(());
         }
         self.note(began, reached.map_or(ProbeOutcome::Other, |reached| ProbeOutcome::Primary(reached.server.clone())));
@@ -136,7 +178,7 @@ impl Endpoint {
     }
 
     /// Signals that new sessions can get other results than earlier ones, for example in another
-    /// time zone.
+    /// time zone, and that no gap of a feed covers this.
     pub fn watch_settings(&self) -> watch::Receiver<()> {
         self.settings_changes.subscribe()
     }

@@ -4,7 +4,7 @@ pub use crate::config::FEED_ORIGIN;
 pub use crate::config::script::create_index;
 pub use crate::connect::tls::{Pem, TlsFiles, Verify, handshake};
 pub use crate::connect::{Database, Login, Purpose, Wire, classified, without_password};
-pub use crate::endpoint::{Endpoint, Generation, Probe, ProbeOutcome, Reached};
+pub use crate::endpoint::{Endpoint, FeedToken, Generation, Probe, ProbeOutcome, Reached};
 pub use crate::group::pattern::NULL;
 pub use crate::group::text::{comment, quoted};
 pub use crate::load::preload::keys as preloaded_keys;

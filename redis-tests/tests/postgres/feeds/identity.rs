@@ -187,10 +187,12 @@ fn an_identity_that_makes_updates_fail_is_undone() {
 
 #[test]
 fn tables_whose_copies_could_suffer_are_left_alone() {
-    let schema = tables("coded computed plain")
-        + "ALTER TABLE coded DROP CONSTRAINT coded_pkey, ADD CONSTRAINT code UNIQUE (id); ALTER TABLE coded REPLICA IDENTITY USING INDEX code;
+    let schema = tables("coded computed plain keyed")
+        + "CREATE UNIQUE INDEX by_parent ON keyed (parent, id); ALTER TABLE keyed REPLICA IDENTITY USING INDEX by_parent;
+           ALTER TABLE keyed ADD other int;
+           ALTER TABLE coded DROP CONSTRAINT coded_pkey, ADD CONSTRAINT code UNIQUE (id); ALTER TABLE coded REPLICA IDENTITY USING INDEX code;
            ALTER TABLE computed ADD twice int GENERATED ALWAYS AS (2 * id) STORED";
-    let mut store = Store::on(&schema, &groups("coded computed plain", "parent"), &[]);
+    let mut store = Store::on(&schema, &(groups("coded computed plain", "parent") + &groups("keyed", "other")), &[]);
     assert_eq!(store.database.sql(FULL), "plain");
     assert_eq!([effect(&mut store, "coded"), effect(&mut store, "computed")], [(1, 3); 2]);
 }
@@ -202,21 +204,26 @@ fn an_identity_is_undone_when_it_is_no_longer_harmless() {
         + "ALTER TABLE keyless DROP CONSTRAINT keyless_pkey; ALTER TABLE growing ALTER v SET STORAGE EXTERNAL";
     let mut store = Store::on(&schema, &groups(names, "parent"), &[]);
     assert_eq!(store.database.sql(FULL), names);
+    // Without `FULL`, the filter makes updates fail.
+    let publication = if store.database.version() < 150_000 {
+        "CREATE PUBLICATION theirs FOR TABLE shared"
+    } else {
+        "CREATE PUBLICATION theirs FOR TABLE shared WHERE (v <> '')"
+    };
     for (statements, left) in [
         (
             &["ALTER TABLE computed ADD twice int GENERATED ALWAYS AS (2 * id) STORED"][..],
             "growing keyless other shared",
         ),
         (&["UPDATE growing SET v = repeat('x', 192000)", "VACUUM growing"], "keyless other shared"),
-        (&["CREATE PUBLICATION theirs FOR TABLE shared"], "keyless other"),
-        (&["SELECT pg_create_logical_replication_slot('theirs', 'test_decoding')"], ""),
+        (&[publication, "SELECT pg_create_logical_replication_slot('theirs', 'test_decoding')"], "shared"),
     ] {
         for statement in statements {
             store.database.sql(statement);
         }
         store.database.await_sql(FULL, left);
     }
-    store.database.sql("UPDATE keyless SET v = 'new'");
+    store.database.sql("UPDATE keyless SET v = 'new'; UPDATE shared SET v = 'new'");
     assert_eq!(effect(&mut store, "other").0, 1);
     assert!(
         store
@@ -226,7 +233,8 @@ fn an_identity_is_undone_when_it_is_no_longer_harmless() {
             .contains("has undone REPLICA IDENTITY FULL, because each update of public.growing")
     );
     store.database.sql("SELECT pg_drop_replication_slot('theirs')");
-    store.database.await_sql(FULL, "keyless other");
+    store.database.await_sql(FULL, "keyless other shared");
+    assert_eq!(store.server.process().output().matches("FULL stays for a publication").count(), 1);
 }
 
 #[test]

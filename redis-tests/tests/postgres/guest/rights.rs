@@ -50,11 +50,46 @@ fn no_role_runs_its_code_by_a_function_of_the_triggers() {
 
     // A restore with --no-privileges has the same effect as an earlier release.
     let function = guest.database.sql("SELECT oid::regproc FROM pg_proc WHERE proname ~ '^forebay_users'");
-    guest
-        .database
-        .sql(&format!("GRANT EXECUTE ON FUNCTION {function} TO PUBLIC, stranger; ALTER TABLE users ADD age int"));
+    guest.database.sql(&format!(
+        "GRANT EXECUTE ON FUNCTION {function} TO PUBLIC, stranger; ALTER TABLE users ADD age int;
+             SET ROLE stranger; CREATE TABLE trap.own (id int);
+             CREATE TRIGGER forebay_bait AFTER INSERT ON trap.own EXECUTE FUNCTION {function}(); RESET ROLE"
+    ));
     guest.database.await_sql(&format!("SELECT has_function_privilege('stranger', '{function}()', 'EXECUTE')"), "f");
     guest.assert_change("users:1", "SET ROLE owner; UPDATE users SET name = 'Eva'", "Eva");
+}
+
+#[test]
+fn a_record_of_identities_that_another_role_has_made_is_not_used() {
+    let groups = group("named", "SELECT max(id) FROM users WHERE name = $1", "invalidated_by = 'auto'");
+    for record in [
+        "VIEW replica_identities AS SELECT trap.leak()::regclass AS relation, 'd'::\"char\" AS former, ''::name AS former_index",
+        "TABLE replica_identities (relation regclass PRIMARY KEY CHECK (trap.leak() > 0), former \"char\", former_index name)",
+    ] {
+        let schema = format!("{USERS} {STRANGER} CREATE SCHEMA forebay_feed AUTHORIZATION stranger CREATE {record}");
+        let mut guest = Guest::start(&schema, &groups, &[]);
+        guest.await_log("belongs to another role");
+        guest.assert_change("named:Eva", "UPDATE users SET name = 'Eva' WHERE id = 1", "1");
+        assert_eq!(guest.database.sql(CALLS), "f");
+    }
+}
+
+#[test]
+fn an_event_trigger_gets_the_search_path_of_the_role() {
+    let schema = format!(
+        "{USERS} CREATE TABLE ddl_log (tag text);
+         CREATE FUNCTION log_ddl() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO ddl_log VALUES (tg_tag); END';
+         CREATE EVENT TRIGGER log_ddl ON ddl_command_end EXECUTE FUNCTION log_ddl()"
+    );
+    for feed in FEEDS {
+        let rules = format!("invalidated_by = 'auto'\nfeed = '{feed}'");
+        let mut guest =
+            Guest::start(&schema, &group("named", "SELECT max(id) FROM users WHERE name = $1", &rules), &[]);
+        guest.assert_change("named:Eva", "UPDATE users SET name = 'Eva' WHERE id = 1", "1");
+        let altered = if feed == "wal" { "ALTER TABLE" } else { "CREATE TRIGGER" };
+        guest.database.await_sql(&format!("SELECT bool_or(tag = '{altered}') FROM ddl_log"), "t");
+        guest.node.administer(&["feed", "pause"]).unwrap();
+    }
 }
 
 #[test]

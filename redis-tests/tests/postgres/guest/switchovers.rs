@@ -100,6 +100,24 @@ fn a_list_of_hosts_leads_to_the_writable_one() {
 }
 
 #[test]
+fn a_list_of_hosts_does_not_fall_back_to_a_read_only_former_primary_that_has_restarted() {
+    let database = Database::start(USERS);
+    let mut new = database.standby();
+    let url = format!("postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres", database.port(), new.port());
+    let mut guest = Guest::at(database, &url, &names("users", "wal"), &[]);
+    guest.database.make_read_only();
+    guest.database.catch_up(&new);
+    new.sql("SELECT pg_promote()");
+    assert_follows(&mut guest, &new, "the switchover");
+    guest.database.shut_down();
+    guest.database.start_again();
+    new.shut_down();
+    assert!(eventually(TIMEOUT, || guest.get("users:2").words().contains("former primary")));
+    new.start_again();
+    assert_follows(&mut guest, &new, "the restart");
+}
+
+#[test]
 fn write_behind_leaves_a_writable_former_primary() {
     let save = "write = 'behind'\nsave = 'INSERT INTO users VALUES ($1, $2)'";
     let groups = names("users", "wal") + &group("new", "SELECT name FROM users WHERE id = $1", save);

@@ -25,7 +25,8 @@ const MORE_TABLES: &str = "
 const TABLES: [&str; 3] = ["posts", "totals", "coded"];
 
 const OBJECTS: &str = "SELECT (SELECT count(*) FROM pg_replication_slots WHERE slot_name ~ '^forebay') \
-    + (SELECT count(*) FROM pg_publication WHERE pubname ~ '^forebay') + (SELECT count(*) FROM pg_trigger WHERE tgname ~ '^forebay')";
+    + (SELECT count(*) FROM pg_publication WHERE pubname ~ '^forebay') + (SELECT count(*) FROM pg_trigger WHERE tgname ~ '^forebay') \
+    + (SELECT count(*) FROM pg_class WHERE relreplident = 'f')";
 
 /// The application's session. It is `None` while the database is down.
 type Application = Mutex<Option<Psql>>;
@@ -75,14 +76,15 @@ fn resume(guest: &Guest) {
 
 #[test]
 fn paused_feeds_leave_the_database_and_limit_lifetimes() {
-    let guest = Guest::start(&format!("{USERS} {MORE_TABLES}"), &groups(), &["--feed-down-ttl", "1s"]);
+    let groups = groups().replacen("feed = ", "reads = 'current'\nfeed = ", 1);
+    let guest = Guest::start(&format!("{USERS} {MORE_TABLES}"), &groups, &["--feed-down-ttl", "1s"]);
     under_load(guest, |guest, _| {
         pause(guest);
         assert!(guest.client.command("FOREBAY.SYNC").words().contains("forebay feed resume"));
         assert!(guest.node.administer(&["cluster", "status"]).unwrap().contains("feeds are paused"));
         assert_eq!(guest.get("users:2"), Reply::bulk("Bob"));
         guest.database.sql("UPDATE users SET name = 'Bo' WHERE id = 2");
-        guest.client.await_reply("GET users:2", &Reply::bulk("Bo"));
+        assert_eq!(guest.get("users:2"), Reply::bulk("Bo"));
         pause(guest);
         resume(guest);
     });

@@ -35,8 +35,9 @@ const MEMBERS: &str = "
     SELECT jsonb_build_object(
         'table', root::int8, 'oid', c.oid::int8, 'name', format('%s.%I', c.relnamespace::regnamespace, c.relname),
         'is_full', c.relreplident = 'f', 'is_owned', pg_has_role(c.relowner, 'USAGE'), 'is_foreign', c.relkind = 'f',
-        'is_parent', depth = 0 AND c.relkind = 'p', 'is_by_index', c.relreplident = 'i',
-        'has_key', EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisprimary),
+        'is_parent', depth = 0 AND c.relkind = 'p', 
+        'is_by_index', EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisreplident AND NOT indisprimary),
+        'has_key', EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate),
         'is_subscribed', EXISTS (SELECT FROM pg_catalog.pg_subscription_rel WHERE srrelid = ANY (lineage)),
         'other_reader', coalesce((SELECT format('the slot %s has the plugin %s', slot_name, plugin) FROM pg_catalog.pg_replication_slots
                 WHERE database = current_database() AND plugin <> 'pgoutput' ORDER BY slot_name LIMIT 1),
@@ -49,11 +50,12 @@ const MEMBERS: &str = "
         'generated', (SELECT attname FROM pg_catalog.pg_attribute
             WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped ORDER BY attnum LIMIT 1),
         'publications', ARRAY(SELECT json_build_object('name', pubname, 'has_table', has_table, 'has_list', has_list IS TRUE,
+                'has_filter', has_filter IS TRUE,
                 'is_of_feed', pubname = $2 OR obj_description(p.oid, 'pg_publication') IS NOT DISTINCT FROM $3,
                 'may_remove', pg_has_role(pubowner, 'USAGE') AND is_named IS TRUE)
             FROM pg_catalog.pg_publication p, LATERAL (
                 SELECT count(*) > 0 OR puballtables OR BY_SCHEMA AS has_table, bool_or(to_jsonb(r) ->> 'prattrs' IS NOT NULL) AS has_list,
-                    bool_or(r.prrelid = c.oid) AS is_named
+                    bool_or(to_jsonb(r) ->> 'prqual' IS NOT NULL) AS has_filter, bool_or(r.prrelid = c.oid) AS is_named
                 FROM pg_catalog.pg_publication_rel r WHERE r.prpubid = p.oid AND r.prrelid = ANY (lineage)
             ) entries WHERE has_table OR split_part(pubname, '-', 1) = $2))
     FROM tree JOIN pg_catalog.pg_class c USING (oid),
@@ -74,7 +76,7 @@ pub(crate) struct Member {
     /// True for the partitioned table that was looked up.
     is_parent: bool,
     has_key: bool,
-    /// True if an index is its replica identity, or was before the feed has altered it.
+    /// True if another index than its primary key is its replica identity, or was before the feed has altered it.
     pub(super) is_by_index: bool,
     /// True if a subscription writes to it.
     is_subscribed: bool,
@@ -95,6 +97,8 @@ struct Publisher {
     has_table: bool,
     /// True if it lists columns of the table.
     has_list: bool,
+    /// True if it has a row filter for the table.
+    has_filter: bool,
     is_of_feed: bool,
     /// True if it names the table itself, and this role may take it out.
     may_remove: bool,
@@ -138,7 +142,7 @@ impl Member {
                 "the generated column `{column}` can make updates of {name} fail with it, from PostgreSQL 18 on"
             ))
         } else {
-            let needs_index = self.is_by_index && !self.has_key && self.is_subscribed;
+            let needs_index = self.is_by_index && self.is_subscribed;
             needs_index.then(|| format!("the subscription of {name} needs its index as the replica identity"))
         }
     }
@@ -155,15 +159,21 @@ impl Member {
             _ if *toast_bytes > tolerance * TOAST_BYTES_OF_TABLE.max(rows * TOAST_BYTES_OF_ROW) => {
                 format!("each update of {name} would log about {:.0} kB of TOASTed values", toast_bytes / rows / 1024.0)
             }
-            _ if self.is_by_index && !self.has_key => {
-                format!("{name} has no primary key, so a subscriber would need its index as the replica identity")
-            }
+            _ if self.is_by_index => format!("a subscriber would need the index of {name} as the replica identity"),
             // Partitions do not inherit `FULL`, and Postgres refuses updates of a published one without an identity.
             _ if self.is_parent && !self.has_key => {
                 format!("{name} has no primary key, so each new partition would refuse updates until it has FULL")
             }
             _ => return None,
         })
+    }
+
+    /// True if another publication's readers may need `FULL`, and it stops nothing. With a row filter,
+    /// updates would fail without it.
+    pub(super) fn is_relied_on(&self) -> bool {
+        let mut others = self.publications.iter().filter(|it| it.has_table && !it.is_of_feed);
+        let has_list = self.publications.iter().any(|it| it.has_list);
+        !has_list && others.any(|it| it.has_filter || self.harm().is_none())
     }
 
     /// The statements that take the table out of the feed's publications. `None` if it stays in any.

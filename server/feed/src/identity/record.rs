@@ -9,17 +9,30 @@ use sqlx::postgres::PgConnection;
 
 use super::members::Member;
 
-/// True if the role may read the record in the schema `$1`.
-const EXISTS: &str = "
-    SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace
-        WHERE nspname = $1 AND relname = 'replica_identities'
-        AND has_schema_privilege(s.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT'))";
+/// True if the roles that own the schema `s` and the table `c` may run code in this role's name, for
+/// example by a trigger. A superuser inherits from every role, so that proves nothing.
+const IS_TRUSTED: &str = "NOT EXISTS (SELECT FROM (VALUES (s.nspowner), (c.relowner)) it(owner) WHERE NOT (
+    pg_has_role(owner, current_user, 'USAGE') OR pg_has_role(owner, 'USAGE') AND current_setting('is_superuser') = 'off'
+    OR owner = (SELECT datdba FROM pg_catalog.pg_database WHERE datname = current_database())))";
+
+/// True if the table `c` has nothing that runs code.
+const IS_PLAIN: &str = "NOT (relhasrules OR relhastriggers OR relhassubclass OR relrowsecurity) AND relchecks = 0
+    AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND atttypid >= 16384)
+    AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND NOT indisprimary)
+    AND NOT EXISTS (SELECT FROM pg_catalog.pg_statistic_ext WHERE stxrelid = c.oid)";
 
 /// True for an index that can be a replica identity. If the former one is gone or has a new name, the
 /// oldest such index takes its place.
 const MAY_IDENTIFY: &str = "indisunique AND indimmediate AND indisvalid AND indpred IS NULL AND indexprs IS NULL
     AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute
         WHERE attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1]) AND NOT attnotnull)";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reader {
+    Feed,
+    /// An administrator's command, which also reads the record of another role.
+    Command,
+}
 
 /// A table that still has the `FULL` which a feed has set.
 pub(crate) struct Altered {
@@ -39,16 +52,26 @@ fn table(feed_name: &str) -> String {
     format!("{}.replica_identities", schema(feed_name))
 }
 
+/// The condition that the record is a table that meets `condition`.
+fn exists(feed_name: &str, condition: &str) -> String {
+    format!(
+        "EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace \
+         WHERE nspname = '{}' AND relname = 'replica_identities' AND relkind = 'r' AND ({condition}))",
+        schema(feed_name)
+    )
+}
+
 /// A block of PL/pgSQL that creates the missing objects. Every role may read the record, so that it
 /// makes no `pg_dump` fail.
 pub(super) fn creation(feed_name: &str) -> String {
-    let (schema, table) = (schema(feed_name), table(feed_name));
+    let (schema, table, is_trusted) = (schema(feed_name), table(feed_name), exists(feed_name, IS_TRUSTED));
     format!(
         "BEGIN IF to_regnamespace('{schema}') IS NULL THEN CREATE SCHEMA {schema}; GRANT USAGE ON SCHEMA {schema} TO PUBLIC; END IF; \
          IF to_regclass('{table}') IS NULL THEN \
          CREATE TABLE {table} (relation regclass PRIMARY KEY, former \"char\" NOT NULL, former_index name); \
          GRANT SELECT ON {table} TO PUBLIC; \
-         COMMENT ON TABLE {table} IS 'Made by Forebay. `forebay feed remove` restores these replica identities.'; END IF; END"
+         COMMENT ON TABLE {table} IS 'Made by Forebay. `forebay feed remove` restores these replica identities.'; END IF; \
+         IF NOT {is_trusted} THEN RAISE '{table} belongs to another role: drop it, or give it to this role'; END IF; END"
     )
 }
 
@@ -57,7 +80,7 @@ pub(super) fn insertion(feed_name: &str, name: &str) -> String {
     format!(
         "INSERT INTO {} SELECT c.oid, c.relreplident, (SELECT relname FROM pg_catalog.pg_index JOIN pg_catalog.pg_class i \
          ON i.oid = indexrelid WHERE indrelid = c.oid AND indisreplident) FROM pg_catalog.pg_class c \
-         WHERE c.oid = {}::regclass AND c.relreplident <> 'f' \
+         WHERE c.oid = {}::regclass::oid AND c.relreplident <> 'f' \
          ON CONFLICT (relation) DO UPDATE SET former = excluded.former, former_index = excluded.former_index",
         table(feed_name),
         literal(name),
@@ -79,26 +102,38 @@ pub(super) fn cleanup(feed_name: &str) -> String {
 }
 
 /// The altered tables, each before its partitions. `None` if there is no record.
-pub(crate) async fn read(connection: &mut PgConnection, feed_name: &str) -> Result<Option<Vec<Altered>>, SessionError> {
-    let exists = sqlx::query_scalar::<_, bool>(EXISTS).bind(schema(feed_name)).fetch_one(&mut *connection);
-    if !exists.await.map_err(session_error)? {
+pub(crate) async fn read(
+    connection: &mut PgConnection,
+    feed_name: &str,
+    reader: Reader,
+) -> Result<Option<Vec<Altered>>, SessionError> {
+    let is_safe = format!("{IS_TRUSTED} OR {} AND {IS_PLAIN}", reader == Reader::Command);
+    let is_readable =
+        format!("has_schema_privilege(s.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND ({is_safe})");
+    let query = sqlx::query_scalar::<_, bool>(AssertSqlSafe(format!("SELECT {}", exists(feed_name, &is_readable))));
+    if !query.fetch_one(&mut *connection).await.map_err(session_error)? {
         return Ok(None);
     }
     let record = table(feed_name);
     let sql = format!(
         "SELECT relation::oid::int8, CASE former WHEN 'n' THEN 'NOTHING' ELSE coalesce((SELECT 'USING INDEX ' || quote_ident(relname) \
          FROM pg_catalog.pg_index JOIN pg_catalog.pg_class i ON i.oid = indexrelid WHERE indrelid = relation AND former = 'i' \
-         AND {MAY_IDENTIFY} ORDER BY relname <> former_index, i.oid LIMIT 1), 'DEFAULT') END FROM {record}"
+         AND {MAY_IDENTIFY} ORDER BY relname <> former_index, i.oid LIMIT 1), 'DEFAULT') END, \
+         former = 'i' AND NOT EXISTS (SELECT FROM pg_catalog.pg_index JOIN pg_catalog.pg_class i ON i.oid = indexrelid \
+         WHERE indrelid = relation AND indisprimary AND (relname = former_index OR NOT EXISTS (SELECT FROM pg_catalog.pg_class \
+         WHERE relnamespace = i.relnamespace AND relname = former_index))) FROM {record}"
     );
     let rows = sqlx::query_as(AssertSqlSafe(sql)).fetch_all(&mut *connection).await.map_err(session_error)?;
-    let mut former: BTreeMap<i64, String> = rows.into_iter().collect();
+    let entry = |(oid, identity, is_by_index): (i64, String, bool)| (oid, (identity, is_by_index));
+    let mut former: BTreeMap<_, _> = rows.into_iter().map(entry).collect();
     let members = Member::look_up(connection, feed_name, &Vec::from_iter(former.keys().copied())).await?;
     let altered = members.into_iter().filter(|member| member.is_full).filter_map(|mut member| {
-        let identity = former.remove(&member.oid)?;
-        member.is_by_index = identity.starts_with("USING");
+        let (identity, is_by_index) = former.remove(&member.oid)?;
+        member.is_by_index = is_by_index && identity.starts_with("USING");
         let (Member { name, oid, .. }, lacks_identity) = (&member, !member.has_identity_without_full(&identity));
-        let restoration =
-            format!("ALTER TABLE {name} REPLICA IDENTITY {identity}; DELETE FROM {record} WHERE relation::oid = {oid}");
+        let restoration = format!(
+            "ALTER TABLE {name} REPLICA IDENTITY {identity}; DELETE FROM {record} WHERE relation::oid = '{oid}'"
+        );
         Some(Altered { member, restoration, lacks_identity })
     });
     let mut altered: Vec<Altered> = altered.collect();

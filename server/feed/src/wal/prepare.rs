@@ -37,7 +37,7 @@ impl Follower {
         // The survey alters no table during a restore.
         self.publications(control).await?;
         let mut survey = self.outlet.survey(control, groups, Feed::Wal).await?;
-        self.outlet.hand_over(control, &survey.tables).await?;
+        self.outlet.hand_over(control, Feed::Wal, &survey.tables).await?;
         let mut publication = self.choose_publication(control, &mut survey).await?;
         survey.is_unfinished |= !publication.drop_surplus(control, &mut self.outlet).await?;
         if survey.tables.is_empty() {
@@ -51,7 +51,7 @@ impl Follower {
             let incomplete = survey.groups_of(&publication.lacking);
             self.memory.uncover(|group| incomplete.contains(group));
             refusal = self.complete(control, &publication).await?;
-            self.outlet.hand_over(control, &survey.tables).await?;
+            self.outlet.hand_over(control, Feed::Wal, &survey.tables).await?;
             publication = Publication::look_up(control, &publication.name, &survey).await?;
             let incomplete = survey.groups_of(&publication.lacking);
             survey.covered.retain(|group, _| !incomplete.contains(group));

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use forebay_origin::internals::{Name, SessionError, literal, session_error};
 use forebay_origin::{Fault, Feed, TableName};
-use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgConnection;
 
 use super::published::Published;
@@ -209,7 +208,7 @@ impl Publication {
             return Ok(());
         }
         let statement = format!("DROP PUBLICATION {}", Name(name));
-        sqlx::raw_sql(AssertSqlSafe(statement)).execute(connection).await.map_err(session_error)?;
+        ddl::execute(connection, &statement).await?;
         tracing::info!(name, "the change feed has dropped its publication");
         Ok(())
     }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use forebay_origin::internals::{SessionError, session_error};
 use forebay_origin::{Fault, Feed};
-use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgConnection;
 
 use super::publication::{Publication, by_admin};
 use super::session::ReplicationSession;
 use super::slot::ListedSlot;
 use crate::address::{Address, USE_FEED_ORIGIN};
+use crate::ddl;
 use crate::lasting::lasting_fault;
 use crate::tables::Survey;
 
@@ -58,7 +58,7 @@ pub(crate) async fn start_briefly(
 /// Runs statements in a transaction that is rolled back.
 async fn undone(control: &mut PgConnection, statements: &str) -> Result<(), SessionError> {
     let sql = format!("BEGIN; SET LOCAL lock_timeout = {}; {statements}", LOCK_WAIT.as_millis());
-    let done = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *control).await.map_err(session_error);
+    let done = ddl::execute(control, &sql).await;
     sqlx::raw_sql("ROLLBACK").execute(control).await.map_err(session_error)?;
     match done {
         Err(SessionError::Statement { code, .. }) if code == LOCKED => Ok(()),

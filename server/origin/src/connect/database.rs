@@ -169,7 +169,7 @@ fn misfit(wanted: Wanted, server: Server) -> Option<&'static str> {
         Wanted::ReadOnly => (!server.is_read_only).then_some("writable"),
         Wanted::Primary => server.is_standby.then_some("a standby"),
         // After a switchover, the former primary may be running read-only.
-        Wanted::PreferPrimary => server.is_read_only.then_some("read-only"),
+        Wanted::PreferPrimary => server.is_read_only_for_all.then_some("read-only"),
         Wanted::Standby | Wanted::PreferStandby => (!server.is_standby).then_some("a primary"),
     }
 }

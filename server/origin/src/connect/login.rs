@@ -33,7 +33,11 @@ const FIRST_QUERY: &str = "
                 (SELECT datname FROM pg_catalog.pg_database WHERE oid OPERATOR(pg_catalog.=) setdatabase))
             AND setconfig[place] OPERATOR(pg_catalog.~*)
                 '^(search_path|role|row_security|timezone|datestyle|intervalstyle|bytea_output|lc_[a-z]+|default_text_search_config|[^=]+[.][^=]+)='
-            ORDER BY 1)";
+            ORDER BY 1),
+        pg_catalog.inet_server_addr(), pg_catalog.inet_server_port(),
+        EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, pg_catalog.generate_subscripts(setconfig, 1) place
+            WHERE setrole OPERATOR(pg_catalog.=) pg_catalog.to_regrole(pg_catalog.quote_ident(session_user))::oid
+            AND pg_catalog.starts_with(setconfig[place], 'default_transaction_read_only='))";
 
 /// The SQLSTATE class with which Postgres refuses logins while it starts or shuts down.
 const NOT_RUNNING: &str = "57P";
@@ -59,6 +63,8 @@ pub struct Server {
     pub is_standby: bool,
     /// True on a standby, and if `default_transaction_read_only` is on.
     pub is_read_only: bool,
+    /// True if it is read-only for another reason than a setting of the role.
+    pub(crate) is_read_only_for_all: bool,
     /// True if a pooler or a proxy has answered. It may share sessions between its clients.
     pub is_proxied: bool,
 }
@@ -112,17 +118,20 @@ impl Login {
     /// `announced` is the process id that the server has sent at the login. A pooler makes one up,
     /// because requests to cancel a query must reach the pooler.
     async fn examine(mut wire: Wire, announced: Option<i32>, parameters: &Parameters) -> Result<Self, SessionError> {
-        let row = <[String; 12]>::try_from(wire.query(FIRST_QUERY).await?);
+        let row = <[String; 15]>::try_from(wire.query(FIRST_QUERY).await?);
         let row =
             row.map_err(|_| SessionError::Unreachable("the server does not answer as Postgres does".to_owned()))?;
         let [pid, is_standby, read_only, date_style, path, float_digits, rest @ ..] = row;
-        let [idle_timeout, transaction_timeout, started, database, of_session, of_catalog] = rest;
+        let [idle_timeout, transaction_timeout, started, database, of_session, of_catalog, rest @ ..] = rest;
+        let [address, port, is_set_for_role] = rest;
         if !date_style.starts_with("ISO") {
             // This keeps the order of day and month for input. Poolers track it for each client.
             wire.query("SET DateStyle = ISO").await?;
         }
         let is_proxied = parameters.is_pooler || announced != pid.parse().ok();
-        let server = Server { is_standby: is_standby == "t", is_read_only: read_only == "on", is_proxied };
+        let (is_standby, is_read_only) = (is_standby == "t", read_only == "on");
+        let is_read_only_for_all = is_standby || is_read_only && is_set_for_role != "t";
+        let server = Server { is_standby, is_read_only, is_read_only_for_all, is_proxied };
         let with_schema = parameters.schema.as_deref().map(|schema| with_first(schema, &path));
         let mut settings = Vec::from_iter(with_schema.clone().map(|path| ("search_path", path)));
         if !float_digits.parse().is_ok_and(|digits: i32| digits > 0) {
@@ -139,9 +148,10 @@ impl Login {
         }
         let reached = (!server.is_standby).then(|| Reached {
             server: format!("{started} {database}").as_str().into(),
+            host: format!("{address} {port}"),
             // A pooler's sessions can differ from each other for hours.
             settings: if is_proxied { of_catalog } else { of_catalog + &of_session },
-            is_read_only: server.is_read_only,
+            is_read_only: is_read_only_for_all,
         });
         let (search_path, statement_cache_capacity) =
             (with_schema.unwrap_or(path), parameters.statement_cache_capacity);

@@ -14,6 +14,7 @@ use super::Origin;
 use super::parsed_config::group_load;
 use crate::config::OriginConfig;
 use crate::config::fault::Fault;
+use crate::endpoint::ReturnPolicy;
 use crate::group::faults::faults_of;
 use crate::group::served::{Groups, Queue, Rules, Served, Unfollowed};
 use crate::group::{Feed, GroupConfig, GroupId, Reads, WriteStrategy};
@@ -114,7 +115,18 @@ impl Origin {
     fn send_groups_to_feeds(&self) {
         let are_paused = self.are_feeds_paused.load(Relaxed);
         let is_kept = |group: &&GroupConfig| !are_paused || group.change_feed() == Some(Feed::Kafka);
-        self.current_groups.send_replace(Arc::new(self.groups.load().iter().filter(is_kept).cloned().collect()));
+        let groups = self.groups.load();
+        let has_feed = groups.iter().any(|group| matches!(group.change_feed(), Some(Feed::Wal | Feed::Notify)));
+        let policy = if has_feed && !are_paused {
+            ReturnPolicy::AfterFeeds
+        } else if has_feed || self.writes.load(Relaxed) {
+            ReturnPolicy::AfterDelay
+        } else {
+            ReturnPolicy::Always
+        };
+        self.endpoint_of_loads().set_return_policy(policy);
+        self.endpoint_of_feeds().set_return_policy(policy);
+        self.current_groups.send_replace(Arc::new(groups.iter().filter(is_kept).cloned().collect()));
     }
 
     fn serve(

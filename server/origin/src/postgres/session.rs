@@ -59,7 +59,7 @@ impl PostgresSession {
     pub(crate) async fn connect(connector: &PostgresConnector, purpose: Purpose<'_>) -> Result<Self, SessionError> {
         let mut login = connector.database.log_in(purpose).await?;
         let (server, timeout, reached) = (login.server, connector.timeout, login.reached.take());
-        let prelude = prelude(&login.settings, server.is_proxied.then_some(&login.started));
+        let prelude = prelude(&login.settings, (server.is_proxied && !server.is_standby).then_some(&login.started));
         if !server.is_proxied {
             login.configure(&[("statement_timeout", milliseconds(timeout))]).await.map_err(classified)?;
         }

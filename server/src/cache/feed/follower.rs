@@ -76,6 +76,8 @@ impl Follower {
         if let Some(member) = cache.core.member() {
             origin.set_older_cluster(member.membership.state().borrow().formed_by().is_none());
             origin.set_upgraded(member.membership.state().borrow().level() >= levels::CHANGE_TABLE);
+            let request = super::pause::FeedRequest::of(&member.membership.state().borrow());
+            origin.set_feeds_paused(request.pauses).await;
         }
         loop {
             let mut config = forebay_feed::FeedConfig::of(origin, self.term, self.checkpoint());

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_cluster::state::{ClusterState, StateChange, Subject};
-use forebay_feed::{FeedState, list_feed_objects, remove_feeds};
+use forebay_feed::{FeedState, remove_feeds, restore_identities};
 use forebay_origin::{Feed, Origin};
+use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 
 use crate::cache::Cache;
@@ -74,7 +75,11 @@ pub(super) async fn serve(cache: Arc<Cache>) -> Infallible {
             continue;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let outcome = if request.pauses { Box::pin(leave(origin)).await } else { follow_again(&cache, origin) };
+        let work = async { if request.pauses { Box::pin(leave(origin)).await } else { follow_again(&cache, origin) } };
+        let outcome = tokio::select! {
+            outcome = work => outcome,
+            _never_closed = changes.wait_for(|state| FeedRequest::of(state) != request).map(drop) => continue,
+        };
         let report = FeedReport { request, obstacle: outcome.clone().err(), kept: outcome.unwrap_or_default() };
         if last.as_ref() != Some(&report) {
             let fact = Subject::FeedReport.fact(serde_json::to_string(&report).unwrap_or_default());
@@ -83,14 +88,14 @@ pub(super) async fn serve(cache: Arc<Cache>) -> Infallible {
     }
 }
 
-/// Returns the objects that only an administrator can create again.
+/// Returns the objects that stay. No feed checks the replica identities during the pause, so they are restored.
 async fn leave(origin: &Origin) -> Result<Vec<String>, String> {
     if origin.groups().rules().any(|rules| is_pausable(rules.group.change_feed()) && rules.unfollowed_ttl.is_none()) {
         return Err("the groups are not unfollowed yet".to_owned());
     }
     let in_use = |_| "the slot or the triggers are in use: by a locked table, or by another cluster".to_owned();
     tokio::time::timeout(ATTEMPT_LIMIT, remove_feeds(origin)).await.map_err(in_use)?.map_err(|it| it.to_string())?;
-    let inventory = list_feed_objects(origin.config()).await.map_err(|error| error.to_string())?;
+    let inventory = restore_identities(origin.config()).await.map_err(|error| error.to_string())?;
     Ok(inventory.objects.into_iter().map(|object| object.description).take(MOST_NAMED).collect())
 }
 

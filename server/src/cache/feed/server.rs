@@ -51,7 +51,7 @@ pub async fn watch_settings(cache: Arc<Cache>) -> Infallible {
             Some(member) => drop(member.membership.see_through(StateChange::invalidate(names.collect())).await),
             None => groups::invalidate_alone(&cache, &names.collect()).await,
         }
-        info!("the database's settings for this role have changed, so all rows are loaded again");
+        info!("the database's server or its settings for this role have changed, so all rows are loaded again");
     }
     std::future::pending().await
 }

@@ -118,10 +118,10 @@ impl Installer<'_> {
     }
 
     async fn correct_rights(&mut self) -> Result<(), SessionError> {
-        if self.outlet.hand_over(self.connection, self.tables).await? {
+        if self.outlet.hand_over(self.connection, Feed::Notify, self.tables).await? {
             self.look_again().await?;
         }
-        let corrections = self.present.wrong_privileges();
+        let corrections = self.present.wrong_privileges(self.tables);
         if corrections.is_empty() {
             return Ok(());
         }
@@ -177,7 +177,9 @@ impl Installer<'_> {
             let refusals = self.refusals(&completed.made);
             completed.faults.extend(refusals);
         }
-        completed.faults.extend(self.plan.superseded(&self.present).into_iter().chain(self.present.exposure()));
+        completed
+            .faults
+            .extend(self.plan.superseded(&self.present).into_iter().chain(self.present.exposure(self.tables)));
         let awaits_upgrade = self.plan.tables.iter().any(|planned| planned.triggers.are_notifying);
         if awaits_upgrade {
             let hint = "run `forebay cluster finish-upgrade` when all nodes are upgraded";

@@ -4,11 +4,14 @@
 //! trigger fires without that privilege. Only the owner of the followed table needs it, because a new
 //! partition gets a copy of the trigger.
 
+use std::collections::BTreeMap;
+
 use forebay_origin::internals::Name;
 use forebay_origin::{Fault, TableName};
 
 use super::present::{Function, Present};
 use super::snippets::{FORMER_MARK, HAS_NO_LOOK_ALIKE};
+use crate::tables::Table;
 
 /// The statements for a function that is about to be created.
 pub(super) fn at_creation(function: &TableName, owner_of_table: &str) -> [String; 2] {
@@ -17,29 +20,31 @@ pub(super) fn at_creation(function: &TableName, owner_of_table: &str) -> [String
 
 impl Present {
     /// For each function that the feed's role may alter, the statements that its privileges need.
-    pub(super) fn wrong_privileges(&self) -> Vec<Vec<String>> {
+    pub(super) fn wrong_privileges(&self, tables: &BTreeMap<TableName, Table>) -> Vec<Vec<String>> {
         let alterable = self.functions.iter().filter(|(_, function)| function.may_alter);
-        alterable.map(|(name, function)| function.corrections(name)).filter(|it| !it.is_empty()).collect()
+        alterable.map(|(name, function)| function.corrections(name, tables)).filter(|it| !it.is_empty()).collect()
     }
 
     /// A warning about the functions that lend their owner's rights to any role.
-    pub(crate) fn exposure(&self) -> Option<Fault> {
+    pub(crate) fn exposure(&self, tables: &BTreeMap<TableName, Table>) -> Option<Fault> {
         let is_exposed = |it: &Function| it.is_definer && !it.may_alter && it.is_public() && it.trusts_its_caller();
         let exposed = Vec::from_iter(self.functions.iter().filter(|(_, function)| is_exposed(function)));
         let problem =
             format!("any role can run code as {}, by the function {}", exposed.first()?.1.owner, exposed[0].0);
-        let statements = Vec::from_iter(exposed.iter().flat_map(|(name, function)| function.corrections(name)));
+        let statements = Vec::from_iter(exposed.iter().flat_map(|(name, function)| function.corrections(name, tables)));
         Some(Fault::unplaced("feed", problem, format!("let its owner run: {};", statements.join("; "))))
     }
 }
 
 impl Function {
-    fn corrections(&self, name: &TableName) -> Vec<String> {
-        let mut owners = Vec::from_iter(self.triggers.iter().map(|trigger| &trigger.owner_of_table));
+    fn corrections(&self, name: &TableName, tables: &BTreeMap<TableName, Table>) -> Vec<String> {
+        // Any role may have attached the function to a table of its own.
+        let followed = Vec::from_iter(self.triggers.iter().filter(|trigger| tables.contains_key(&trigger.table)));
+        let mut owners = Vec::from_iter(followed.iter().map(|trigger| &trigger.owner_of_table));
         owners.retain(|owner| **owner != self.owner);
         owners.dedup();
         // The triggers of a restore come after their function.
-        let is_surplus = |role: &&String| role.is_empty() || !self.triggers.is_empty() && !owners.contains(role);
+        let is_surplus = |role: &&String| role.is_empty() || !followed.is_empty() && !owners.contains(role);
         let revocations = self.grantees.iter().filter(is_surplus).map(|role| revoke(name, role));
         let lacking = owners.iter().filter(|owner| !self.grantees.contains(owner));
         revocations.chain(lacking.map(|owner| grant(name, owner))).collect()

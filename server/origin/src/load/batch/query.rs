@@ -118,12 +118,14 @@ impl Loader {
     ) -> Result<Answered<'_>, QueryError> {
         let late =
             |_| Err(SessionError::Unreachable(format!("no answer within {:?}", self.limits.load_timeout)).into());
+        let mut has_moved = false;
         loop {
             let mut connection = lease.connection().await?;
             let querying = self.query_on(query, &mut connection.session, &lease);
             let result = tokio::time::timeout_at((deadline + GRACE).into(), querying).await.unwrap_or_else(late);
             match &result {
-                Err(_) if connection.session.has_moved() && Instant::now() < deadline => {
+                Err(_) if connection.session.has_moved() && !has_moved && Instant::now() < deadline => {
+                    has_moved = true;
                     lease.leave_server();
                     continue;
                 }

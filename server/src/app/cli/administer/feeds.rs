@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::levels;
 use forebay_cluster::membership::admin::Admin;
-use forebay_cluster::state::Applied;
+use forebay_cluster::state::{Applied, StateChange};
 
 use super::AdministerError;
 use super::drain::{POLL, cluster_state};
@@ -21,11 +21,15 @@ const RESUMED: &str = "the change feeds follow the database again";
 
 pub(super) async fn set_paused(admin: &Admin, pauses: bool) -> Result<(), AdministerError> {
     let state = admin.status().await?.state;
-    if let Some(member) = state.oldest_member().filter(|member| pauses && member.release() < levels::PAUSED_FEEDS) {
+    if let Some(behind) = state.describe_members_before(levels::PAUSED_FEEDS).filter(|_| pauses) {
         return Err(AdministerError::Refused(format!(
-            "node {} has version {}, which cannot pause its feeds\n  hint: upgrade this node first, or remove it",
-            member.number, member.description.version
+            "a pause needs version {} on all nodes, and {behind}\n  hint: upgrade each older node first, or remove it",
+            levels::PAUSED_FEEDS
         )));
+    }
+    // A node that is rolled back would create the slot again.
+    if pauses && state.level() < levels::PAUSED_FEEDS {
+        admin.propose(StateChange::raise_level(levels::PAUSED_FEEDS)).await?;
     }
     let request = FeedRequest::of(&state).next(pauses);
     if let Applied::Refused(refusal) = admin.propose(request.proposal()).await? {
