@@ -9,6 +9,8 @@ impl TestPostgres {
     /// Shuts the instance down, runs `pg_upgrade`, and starts the server of the folder `programs` on
     /// the same port.
     pub async fn upgrade(&mut self, programs: &Path) {
+        // It was created in single-user mode, so pg_upgrade takes its functions for built-in ones.
+        self.sql("postgres", "DROP EXTENSION pg_stat_statements").await;
         self.shut_down().await;
         let (data, former) = (self.data_directory(), self.directory.join("former"));
         std::fs::rename(&data, &former).expect("the data directory can be renamed");
@@ -27,10 +29,9 @@ impl TestPostgres {
 
 fn succeed(command: &mut Command) {
     let done = command.output().expect("the program can be run");
-    assert!(
-        done.status.success(),
-        "{}{}",
-        String::from_utf8_lossy(&done.stdout),
-        String::from_utf8_lossy(&done.stderr)
-    );
+    let output = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    // pg_upgrade names the file that has the cause.
+    let logs = output.split('"').filter(|part| part.ends_with(".log"));
+    let logs = String::from_iter(logs.filter_map(|path| std::fs::read_to_string(path).ok()));
+    assert!(done.status.success(), "{output}{logs}");
 }

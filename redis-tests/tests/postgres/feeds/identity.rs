@@ -224,7 +224,11 @@ fn an_identity_is_undone_when_it_is_no_longer_harmless() {
         store.database.await_sql(FULL, left);
     }
     store.database.sql("UPDATE keyless SET v = 'new'; UPDATE shared SET v = 'new'");
-    assert_eq!(effect(&mut store, "other").0, 1);
+    store.client.await_reply("FOREBAY.SYNC", &Reply::ok());
+    assert_eq!(store.get("other_parent:1"), Reply::bulk("old"));
+    store.database.sql("UPDATE other SET v = 'new' WHERE id = 1");
+    store.client.await_reply("FOREBAY.SYNC", &Reply::ok());
+    assert_eq!(store.get("other_parent:1"), Reply::bulk("new"));
     assert!(
         store
             .server
