@@ -98,8 +98,8 @@ fn a_group_without_entries_or_subscribers_needs_no_reverse_query() {
 fn a_slow_reverse_query_delays_only_its_group() {
     let schema = format!(
         "{FILMS} CREATE FUNCTION slow(t text) RETURNS text IMMUTABLE STRICT LANGUAGE plpgsql AS $$ BEGIN
-         WHILE t = 'held' AND NOT pg_try_advisory_xact_lock_shared(1) LOOP
-             BEGIN PERFORM pg_sleep(0.1); EXCEPTION WHEN query_canceled THEN END;
+         WHILE t = 'held' LOOP
+             BEGIN PERFORM pg_advisory_xact_lock_shared(1); EXIT; EXCEPTION WHEN query_canceled OR lock_not_available THEN END;
          END LOOP; RETURN t; END $$"
     );
     let slow = group("slow", "slow:{x}", "SELECT count(*) FROM customer WHERE slow(email) = $1", AUTO);

@@ -89,7 +89,7 @@ const RELATIONS: &str = "
 ///   extension that is known to read none. `crosstab` is such a function of another extension.
 /// - Postgres believes any function that calls itself immutable. Here it counts as stable if its
 ///   text names a table after `FROM`, runs a statement, or names a function that may read. The same
-///   holds if it names the time, a volatile function of Postgres, or one of `$2` ([`BLIND`]).
+///   holds if it names the time, a volatile function of Postgres with a result, or one of `$2` ([`BLIND`]).
 /// - Postgres calls each aggregate immutable. A user's aggregate counts as stable if one of its
 ///   functions may read.
 /// - A copy of a function numbers the arguments wrongly if an output precedes an input, so such a
@@ -123,7 +123,7 @@ const FUNCTIONS: &str = "
                 ELSE r.provolatile = 's' OR r.prosrc ~* '[[:<:]](execute|current_(date|time|timestamp)|localtime|localtimestamp)[[:>:]]'
                     OR r.prosrc ~* '''(now|today|tomorrow|yesterday)''|[[:<:]]age[[:space:]]*[(][^,]*([)]|$)'
                     OR to_jsonb(r) ->> 'prosqlbody' ~ 'SQLVALUEFUNCTION :op [0-8] ' IS TRUE
-                    OR EXISTS (SELECT FROM pg_catalog.pg_proc b WHERE b.oid < 16384 AND b.proname <> 'pg_sleep'
+                    OR EXISTS (SELECT FROM pg_catalog.pg_proc b WHERE b.oid < 16384 AND b.prorettype <> 'void'::regtype
                         AND (b.provolatile = 'v' OR b.provolatile = 's' AND (b.proname ~ $2 OR b.proname = 'age' AND r.prosrc = ''))
                         AND (b.proname = ANY (ARRAY(SELECT lower(word[1])::name
                                 FROM regexp_matches(r.prosrc, '([[:alnum:]_]+)\"?[[:space:]]*[(]', 'g') word))

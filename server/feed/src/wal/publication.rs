@@ -155,7 +155,7 @@ impl Publication {
                 }
                 None if !self.is_owned => (
                     format!(
-                        "the publication belongs to the role {}, so it cannot be completed: {error}",
+                        "the publication cannot be completed, because it belongs to the role {}: {error}",
                         self.found.owner
                     ),
                     format!(
