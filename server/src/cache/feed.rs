@@ -7,7 +7,7 @@
 mod events;
 mod follower;
 pub(crate) mod footprint;
-pub mod pause;
+mod pause;
 pub mod server;
 mod thread;
 mod unfollowed;

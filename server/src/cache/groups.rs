@@ -43,6 +43,7 @@
 
 mod apply;
 pub(super) mod derived;
+pub mod feed_facts;
 mod file;
 mod follow;
 pub mod foreign;

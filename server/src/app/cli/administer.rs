@@ -21,7 +21,7 @@ use forebay_cluster::{NodeNumber, PeerTlsError};
 use forebay_origin::Fault;
 
 use crate::app::config::{ClusterAction, Config};
-use crate::cache::feed::pause::FeedRequest;
+use crate::cache::groups::feed_facts::FeedRequest;
 use crate::core::member::risks::PAIR;
 use crate::core::member::settings;
 

@@ -26,6 +26,7 @@ use tracing::{error, warn};
 
 use super::events::{EventHandler, Handled};
 use crate::base::budget;
+use crate::cache::groups::feed_facts::FeedRequest;
 use crate::cache::groups::one_line;
 
 /// Pause before another attempt to follow a feed whose configuration does not work, or whose
@@ -76,7 +77,7 @@ impl Follower {
         if let Some(member) = cache.core.member() {
             origin.set_older_cluster(member.membership.state().borrow().formed_by().is_none());
             origin.set_upgraded(member.membership.state().borrow().level() >= levels::CHANGE_TABLE);
-            let request = super::pause::FeedRequest::of(&member.membership.state().borrow());
+            let request = FeedRequest::of(&member.membership.state().borrow());
             origin.set_feeds_paused(request.pauses).await;
         }
         loop {

@@ -8,13 +8,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::state::{ClusterState, StateChange, Subject};
+use forebay_cluster::state::{StateChange, Subject};
 use forebay_feed::{FeedState, remove_feeds, restore_identities};
 use forebay_origin::{Feed, Origin};
 use futures_util::FutureExt;
-use serde::{Deserialize, Serialize};
 
 use crate::cache::Cache;
+use crate::cache::groups::feed_facts::{FeedReport, FeedRequest};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -23,43 +23,6 @@ const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
 
 /// The most objects that a report names. There can be a function for each of thousands of tables.
 const MOST_NAMED: usize = 10;
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FeedRequest {
-    /// Each command counts up, so that it gets a report of its own.
-    number: u64,
-    pub pauses: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FeedReport {
-    request: FeedRequest,
-    /// The reason why the request is not fulfilled yet.
-    pub obstacle: Option<String>,
-    /// The objects that stay in the database during the pause.
-    pub kept: Vec<String>,
-}
-
-impl FeedRequest {
-    /// The last request in a state of the cluster.
-    pub fn of(state: &ClusterState) -> FeedRequest {
-        state.facts().get(Subject::FeedRequest).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
-    }
-
-    pub fn next(self, pauses: bool) -> FeedRequest {
-        FeedRequest { number: self.number + 1, pauses }
-    }
-
-    pub fn proposal(self) -> StateChange {
-        StateChange::record([Subject::FeedRequest.fact(serde_json::to_string(&self).unwrap_or_default())])
-    }
-
-    /// The feed leader's last report on this request.
-    pub fn report(self, state: &ClusterState) -> Option<FeedReport> {
-        let report: FeedReport = serde_json::from_str(state.facts().get(Subject::FeedReport)?).ok()?;
-        (report.request == self).then_some(report)
-    }
-}
 
 /// Works on each request until it is fulfilled, as long as this node is the feed leader.
 pub(super) async fn serve(cache: Arc<Cache>) -> Infallible {

@@ -11,28 +11,17 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use forebay_cluster::levels;
-use forebay_cluster::state::{ClusterState, StateChange, Subject};
+use forebay_cluster::state::StateChange;
 use forebay_origin::ServerId;
 use tracing::info;
 
 use crate::cache::{Cache, groups};
 
-/// The server in a state of the cluster. A feed leader of an earlier release would not update it.
-pub(in crate::cache) fn agreed(state: &ClusterState) -> Option<ServerId> {
-    let is_kept_up = state.oldest_member().is_some_and(|member| member.release() >= levels::FOLLOWED_SERVER);
-    recorded(state).filter(|_| is_kept_up)
-}
-
-fn recorded(state: &ClusterState) -> Option<ServerId> {
-    state.facts().get(Subject::FollowedServer).map(ServerId::from)
-}
-
 /// The server that the feed leader has announced last, and its present one, if these differ.
 pub(super) fn change(cache: &Cache) -> Option<(Option<ServerId>, ServerId)> {
     let origin = cache.origin.as_ref()?;
     let announced = match cache.core.member() {
-        Some(member) => recorded(&member.membership.state().borrow()),
+        Some(member) => groups::feed_facts::recorded_server(&member.membership.state().borrow()),
         None => origin.followed_server(),
     };
     let present = origin.endpoint_of_feeds().server().filter(|present| Some(present) != announced.as_ref())?;

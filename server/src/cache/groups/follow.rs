@@ -11,10 +11,9 @@ use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
+use super::feed_facts::{FeedRequest, agreed_server};
 use super::{AgreedGroups, Sources, derived, differences, file, held, one_line, tables, unfollowed};
 use crate::cache::Cache;
-use crate::cache::feed::pause::FeedRequest;
-use crate::cache::feed::server;
 use crate::cache::freshness::sweep::revalidate_all;
 use crate::core::member::settings::GROUPS;
 
@@ -95,7 +94,7 @@ impl Follower {
         origin.set_upgraded(state.level() >= levels::CHANGE_TABLE);
         origin.set_feeds_paused(FeedRequest::of(state).pauses).await;
         // These come first, so that each entry of a new generation is stored by the new rules.
-        origin.set_followed_server(server::agreed(state));
+        origin.set_followed_server(agreed_server(state));
         let mut unfollowed = unfollowed::agreed(state);
         unfollowed.groups.extend(self.cache.groups.lacked_by_leader.lock().iter().cloned());
         origin.set_unfollowed(unfollowed).await;

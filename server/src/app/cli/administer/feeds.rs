@@ -10,7 +10,7 @@ use forebay_cluster::state::{Applied, StateChange};
 
 use super::AdministerError;
 use super::drain::{POLL, cluster_state};
-use crate::cache::feed::pause::{FeedReport, FeedRequest};
+use crate::cache::groups::feed_facts::{FeedReport, FeedRequest};
 
 /// How long the command waits. The request stays in effect afterwards.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
