@@ -86,7 +86,7 @@ impl Database {
 
     /// Makes a pooler refuse all further logins.
     pub fn lock_out(&self, pooler: &TestPgBouncer) {
-        self.runtime.block_on(pooler.forget_users());
+        self.runtime.block_on(pooler.rotate_password());
     }
 
     /// Makes all sessions read-only by default, as a blue/green switchover does.

@@ -75,9 +75,11 @@ impl TestPgBouncer {
         self.reload("pgbouncer.ini", &format!("{before}port={}{after}", postgres.port())).await;
     }
 
-    /// Refuses all further logins, as after a change of the password.
-    pub async fn forget_users(&self) {
-        self.reload("users.txt", "\"nobody\" \"\"\n").await;
+    /// Demands a new password at all further logins.
+    pub async fn rotate_password(&self) {
+        let ini = std::fs::read_to_string(self.directory.join("pgbouncer.ini")).expect("pgbouncer.ini can be read");
+        self.reload("users.txt", &format!("\"{SUPERUSER}\" \"rotated\"\n")).await;
+        self.reload("pgbouncer.ini", &ini.replace("auth_type = trust", "auth_type = plain")).await;
     }
 
     async fn reload(&self, file: &str, text: &str) {

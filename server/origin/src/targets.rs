@@ -54,6 +54,7 @@ pub(crate) enum AllowedTargets {
 
 /// The result of [`Targets::choose`].
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a box would add an allocation to each query")]
 enum Choice {
     Granted(Lease),
     /// The databases that may take the query have reached their limit on concurrent queries.
@@ -100,7 +101,7 @@ impl Targets {
 
     /// The URL of the primary.
     pub(crate) fn primary(&self) -> &Arc<Endpoint> {
-        &self.all[0].endpoint
+        &self.all[0].primary
     }
 
     /// Counts loads that failed because no database could be queried.

@@ -11,7 +11,7 @@ use crate::postgres::hosted::force_tls;
 
 const SHORT: [&str; 2] = ["--feed-down-ttl", "1s"];
 
-/// Ends the node's sessions, changes a row, and waits until its old value is gone.
+/// Ends the node's sessions, changes a row, and waits until an error has replaced its old value.
 fn assert_old_value_ends(mut guest: Guest, refuse_logins: impl FnOnce(&mut Database)) {
     guest.client.await_reply("TTL users:1", &Reply::Integer(-1));
     refuse_logins(&mut guest.database);
@@ -19,14 +19,15 @@ fn assert_old_value_ends(mut guest: Guest, refuse_logins: impl FnOnce(&mut Datab
         .database
         .sql("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name ~ '^forebay'");
     guest.database.sql("UPDATE users SET name = 'Eva'");
-    assert!(eventually(TIMEOUT, || guest.get("users:1") != Reply::bulk("Ann")));
+    assert!(eventually(TIMEOUT, || guest.get("users:1").is_error("ORIGINDOWN")));
 }
 
 #[test]
 fn the_limit_holds_while_a_pooler_refuses_the_password() {
     let database = Database::start(USERS);
     let pooler = database.pooler(PoolMode::Session);
-    let guest = Guest::at(database, &pooler.url("postgres"), &names("users", "notify"), &SHORT);
+    let url = pooler.url("postgres").replace("postgres@", "postgres:former@");
+    let guest = Guest::at(database, &url, &names("users", "notify"), &SHORT);
     assert_old_value_ends(guest, |database| database.lock_out(&pooler));
 }
 
