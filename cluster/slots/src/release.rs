@@ -48,6 +48,8 @@ pub mod levels {
     pub const JOURNAL_SOURCES: Release = Release::new(0, 14);
     /// The feed leader announces its database server, and the other nodes leave the former one.
     pub const FOLLOWED_SERVER: Release = Release::new(0, 15);
+    /// A feed gives its objects in the database to a role that outlasts its login.
+    pub const OBJECT_HANDOVER: Release = Release::new(0, 15);
     /// `forebay feed pause` removes the feeds' objects from the database for a while.
     pub const PAUSED_FEEDS: Release = Release::new(0, 15);
 }

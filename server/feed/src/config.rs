@@ -48,6 +48,8 @@ pub struct FeedConfig {
     pub is_paused: Arc<AtomicBool>,
     /// False while the cluster can have nodes before version 0.12, which need the former objects in the database.
     pub is_upgraded: Arc<AtomicBool>,
+    /// True if the feed may give its objects to a role that outlasts its login.
+    pub hands_over: Arc<AtomicBool>,
     /// True if the feed sends [marks](super::FeedEvent::Mark).
     pub sends_marks: bool,
 }
@@ -64,6 +66,7 @@ impl FeedConfig {
             kafka,
             replica_identity: origin.replica_identity(),
             is_upgraded: origin.upgraded(),
+            hands_over: origin.handing_over(),
             is_paused: Arc::clone(origin.feeds_paused()),
             ..FeedConfig::new(term, memory)
         }
@@ -88,12 +91,17 @@ impl FeedConfig {
             endpoints: None,
             is_paused: Arc::default(),
             is_upgraded: Arc::new(true.into()),
+            hands_over: Arc::new(true.into()),
             sends_marks: false,
         }
     }
 
     pub(super) fn is_paused(&self) -> bool {
         self.is_paused.load(Relaxed)
+    }
+
+    pub(super) fn hands_over(&self) -> bool {
+        self.hands_over.load(Relaxed)
     }
 
     pub(super) fn is_upgraded(&self) -> bool {

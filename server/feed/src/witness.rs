@@ -259,7 +259,7 @@ impl Witness {
     fn proof_by_commit(&self, failure: &str) -> Result<Instant, String> {
         let (evidence, interval) = (self.evidence.lock(), self.endpoints.as_ref().map(|it| it.interval));
         let recent = evidence.commit_at.filter(|at| Some(at.elapsed()) < interval && !evidence.is_alert());
-        recent.ok_or_else(|| format!("the database may have moved, because a new connection fails: {failure}"))
+        recent.ok_or_else(|| ProbeOutcome::doubt(failure))
     }
 
     fn conclude(&self, verdict: Result<Instant, String>) {

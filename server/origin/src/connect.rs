@@ -13,6 +13,7 @@
 mod authenticate;
 mod database;
 mod encryption;
+mod first_query;
 mod login;
 mod parameters;
 mod password;

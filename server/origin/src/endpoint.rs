@@ -32,6 +32,9 @@ const PROBE_SPACING: Duration = Duration::from_millis(25);
 /// SQLSTATE "too many connections".
 const TOO_MANY_CONNECTIONS: &str = "53300";
 
+/// The same in PgBouncer's words. It has one SQLSTATE for all errors.
+const POOLER_IS_FULL: &str = "no more connections allowed";
+
 /// The URL of a primary.
 #[derive(Debug)]
 pub struct Endpoint {
@@ -240,6 +243,14 @@ impl Endpoint {
         }
     }
 
+    /// The reason for doubt in the open connections, if a server has refused the last login.
+    pub(crate) fn doubt(&self) -> Option<String> {
+        match &self.latest.lock().as_ref()?.outcome {
+            ProbeOutcome::Refused(reason) => Some(ProbeOutcome::doubt(reason)),
+            _ => None,
+        }
+    }
+
     /// Runs the probes that [`Self::recent_probe`] asks for.
     pub(crate) async fn probe_in_advance(self: Arc<Self>) -> Infallible {
         loop {
@@ -271,6 +282,11 @@ impl Endpoint {
 }
 
 impl ProbeOutcome {
+    /// The message for a login that has failed for this `reason`, while other connections work.
+    pub fn doubt(reason: &str) -> String {
+        format!("the database may have moved, because a new connection fails: {reason}")
+    }
+
     fn is_failure(&self) -> bool {
         !matches!(self, ProbeOutcome::Primary(_) | ProbeOutcome::Other)
     }
@@ -279,7 +295,11 @@ impl ProbeOutcome {
 impl From<LoginError> for ProbeOutcome {
     fn from(LoginError { error, has_answered }: LoginError) -> Self {
         match error {
-            SessionError::Statement { code, .. } if code == TOO_MANY_CONNECTIONS => ProbeOutcome::Full,
+            SessionError::Statement { code, message, .. }
+                if code == TOO_MANY_CONNECTIONS || message.contains(POOLER_IS_FULL) =>
+            {
+                ProbeOutcome::Full
+            }
             error if has_answered => ProbeOutcome::Refused(error.to_string()),
             error => ProbeOutcome::Down(error.to_string()),
         }

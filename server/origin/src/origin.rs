@@ -67,6 +67,8 @@ pub struct Origin {
     is_of_older_cluster: AtomicBool,
     /// See [`Origin::set_upgraded`].
     is_upgraded: Arc<AtomicBool>,
+    /// See [`Origin::set_handing_over`].
+    hands_over: Arc<AtomicBool>,
     /// See [`Origin::set_feeds_paused`].
     are_feeds_paused: Arc<AtomicBool>,
     /// The URL of the feeds. Without `--feed-origin`, it is that of the loads.
@@ -123,6 +125,7 @@ impl Origin {
                 has_parts: AtomicBool::new(false),
                 is_of_older_cluster: AtomicBool::new(false),
                 is_upgraded: Arc::new(true.into()),
+                hands_over: Arc::new(true.into()),
                 waiting: Arc::new(WaitingLoads::new(config.max_waiting_loads)),
                 window: window.map(Arc::new),
                 memory: Arc::new(LoadMemory::new(config.max_value_with(0))),
@@ -141,7 +144,7 @@ impl Origin {
         &self.config
     }
 
-    /// Signals each [`Origin::replace`], and each change by [`Origin::set_upgraded`].
+    /// Signals each [`Origin::replace`], and each change by [`Origin::set_upgraded`] or [`Origin::set_handing_over`].
     pub fn watch_groups(&self) -> GroupsWatch {
         self.current_groups.subscribe()
     }
@@ -160,6 +163,17 @@ impl Origin {
     /// The flag of [`Origin::set_upgraded`], for a feed that runs.
     pub fn upgraded(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.is_upgraded)
+    }
+
+    /// Set to false while the cluster can have nodes before version 0.15. They alter only objects that
+    /// their login owns, so the feeds must not give these to another role.
+    pub fn set_handing_over(&self, hands_over: bool) {
+        self.current_groups.send_if_modified(|_| self.hands_over.swap(hands_over, Relaxed) != hands_over);
+    }
+
+    /// The flag of [`Origin::set_handing_over`], for a feed that runs.
+    pub fn handing_over(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.hands_over)
     }
 
     /// The setting as it applies to this cluster.

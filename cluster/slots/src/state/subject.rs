@@ -18,6 +18,8 @@ pub enum Subject {
     Suspended,
     /// The database server that the feed leader reaches.
     FollowedServer,
+    /// The one before it, which a restarted node must avoid, too.
+    FormerServer,
     /// The last `forebay feed pause` or `forebay feed resume`.
     FeedRequest,
     /// The feed leader's progress with that request.
@@ -79,6 +81,7 @@ impl Subject {
             Subject::Unfollowed => "unfollowed",
             Subject::Suspended => "suspended",
             Subject::FollowedServer => "followed server",
+            Subject::FormerServer => "former server",
             Subject::FeedRequest => "feed request",
             Subject::FeedReport => "feed report",
             Subject::Tables => "tables",

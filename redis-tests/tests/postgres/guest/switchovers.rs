@@ -135,6 +135,26 @@ fn write_behind_leaves_a_writable_former_primary() {
 }
 
 #[test]
+fn write_behind_waits_while_the_new_primary_refuses_the_login() {
+    let database = Database::start(&format!("{USERS} CREATE ROLE app SUPERUSER LOGIN"));
+    let ((name, url), new) = (name_of(&database), database.standby());
+    let save = "write = 'behind'\nsave = 'INSERT INTO users VALUES ($1, $2)'";
+    let groups = names("users", "wal") + &group("new", "SELECT name FROM users WHERE id = $1", save);
+    let mut guest = Guest::at(database, &url.replace("postgres@", "app@"), &groups, &[]);
+    assert_eq!(guest.get("users:1"), Reply::bulk("Ann"));
+    new.sql("SELECT pg_promote()");
+    new.sql("ALTER ROLE app NOLOGIN");
+    name.lead_to(loopback(new.port()));
+    assert!(eventually(TIMEOUT, || guest.client.command("FOREBAY.SYNC").words().contains("may have moved")));
+
+    assert_eq!(guest.client.command("SET new:10 Uma"), Reply::ok());
+    guest.await_log("pending writes are tried again");
+    new.sql("ALTER ROLE app LOGIN");
+    new.await_sql("SELECT name FROM users WHERE id = 10", "Uma");
+    assert_eq!(guest.database.sql("SELECT count(*) FROM users WHERE id = 10"), "0");
+}
+
+#[test]
 fn a_pooler_that_has_moved_without_the_feed_origin_is_no_proof() {
     let database = Database::start(USERS);
     let (pooler, (name, direct)) = (database.pooler(PoolMode::Transaction), name_of(&database));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 
+use super::first_query::LastProbe;
 use super::login::{Login, LoginError, Server};
 use super::parameters::{Host, Parameters, Wanted};
 use crate::config::fault::Fault;
@@ -19,6 +20,7 @@ pub struct Database {
     /// For each host: true if its last login got no answer in time. Such a host is tried last,
     /// because a load may have no time left for a further host.
     silent: Vec<AtomicBool>,
+    last_probe: LastProbe,
 }
 
 /// The use of a connection.
@@ -27,6 +29,7 @@ pub struct Purpose<'a> {
     /// The `application_name`. `None` leaves it to the URL.
     pub(super) name: Option<&'a str>,
     pub(super) replicates: bool,
+    is_probe: bool,
     /// The kind of server if the URL names none.
     default: Wanted,
     /// True if `default` applies even if the URL names a kind that need not be a primary.
@@ -38,7 +41,8 @@ pub struct Purpose<'a> {
 impl<'a> Purpose<'a> {
     /// Queries to `--origin`.
     pub(crate) fn primary(timeout: Duration) -> Self {
-        Purpose { name: None, replicates: false, default: Wanted::PreferPrimary, insists: false, timeout }
+        let default = Wanted::PreferPrimary;
+        Purpose { name: None, replicates: false, is_probe: false, default, insists: false, timeout }
     }
 
     /// Queries to `--origin-replica`.
@@ -48,7 +52,7 @@ impl<'a> Purpose<'a> {
 
     /// A login that only shows which server the URL leads to.
     pub(crate) fn probe(timeout: Duration) -> Self {
-        Purpose::feed("forebay probe", timeout)
+        Purpose { is_probe: true, ..Purpose::feed("forebay probe", timeout) }
     }
 
     /// Queries of a change feed, which works only at the primary.
@@ -66,7 +70,8 @@ impl Database {
     /// Reads a `postgres://` URL. Missing parts come from libpq's environment variables.
     pub fn parse(url: &str) -> Result<Self, String> {
         let parameters = Parameters::parse(url, &|name| std::env::var(name).ok())?;
-        Ok(Database { silent: parameters.hosts.iter().map(|_| AtomicBool::new(false)).collect(), parameters })
+        let silent = parameters.hosts.iter().map(|_| AtomicBool::new(false)).collect();
+        Ok(Database { silent, parameters, last_probe: LastProbe::default() })
     }
 
     pub fn user(&self) -> &str {
@@ -129,7 +134,8 @@ impl Database {
     async fn log_in_at(&self, host: &Host, flag: &AtomicBool, purpose: &Purpose<'_>) -> Result<Login, LoginError> {
         let limit = self.parameters.connect_timeout.unwrap_or(purpose.timeout);
         let mut silence = Silence { flag, is_silent: true };
-        let result = tokio::time::timeout(limit, Login::at(host, &self.parameters, purpose)).await;
+        let last_probe = purpose.is_probe.then_some(&self.last_probe);
+        let result = tokio::time::timeout(limit, Login::at(host, &self.parameters, purpose, last_probe)).await;
         silence.is_silent = result.is_err();
         let late = || SessionError::Unreachable(format!("no answer within {limit:?}"));
         result.unwrap_or_else(|_| Err(LoginError { error: late(), has_answered: false }))

@@ -10,6 +10,7 @@ use sqlx::postgres::{PgConnection, PgListener};
 use super::authenticate::{self, NOT_AUTHORIZED};
 use super::database::Purpose;
 use super::encryption::Tls;
+use super::first_query::{self, LastProbe};
 use super::parameters::{Host, Parameters};
 use super::relay;
 use super::url::without_password_in;
@@ -17,27 +18,6 @@ use super::wire::{DialError, Wire};
 use crate::endpoint::Reached;
 use crate::session::SessionError;
 use crate::sql::quoting::{literal, quoted_name};
-
-/// The first query of each session. It changes nothing, because a pooler may share the session.
-const FIRST_QUERY: &str = "
-    SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('transaction_read_only'),
-        pg_catalog.current_setting('DateStyle'), pg_catalog.current_setting('search_path'),
-        pg_catalog.current_setting('extra_float_digits'), pg_catalog.current_setting('idle_session_timeout', true),
-        pg_catalog.current_setting('transaction_timeout', true),
-        pg_catalog.encode(pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex'), pg_catalog.current_database(),
-        ARRAY[pg_catalog.current_setting('search_path'), pg_catalog.current_setting('TimeZone'),
-            pg_catalog.current_setting('IntervalStyle'), pg_catalog.current_setting('default_text_search_config')],
-        ARRAY(SELECT setconfig[place] FROM pg_catalog.pg_db_role_setting, pg_catalog.generate_subscripts(setconfig, 1) place
-            WHERE setrole OPERATOR(pg_catalog.=) ANY (ARRAY['0', pg_catalog.to_regrole(pg_catalog.quote_ident(session_user))::oid])
-            AND (setdatabase OPERATOR(pg_catalog.=) '0' OR pg_catalog.current_database() OPERATOR(pg_catalog.=)
-                (SELECT datname FROM pg_catalog.pg_database WHERE oid OPERATOR(pg_catalog.=) setdatabase))
-            AND setconfig[place] OPERATOR(pg_catalog.~*)
-                '^(search_path|role|row_security|timezone|datestyle|intervalstyle|bytea_output|lc_[a-z]+|default_text_search_config|[^=]+[.][^=]+)='
-            ORDER BY 1),
-        pg_catalog.inet_server_addr(), pg_catalog.inet_server_port(),
-        EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, pg_catalog.generate_subscripts(setconfig, 1) place
-            WHERE setrole OPERATOR(pg_catalog.=) pg_catalog.to_regrole(pg_catalog.quote_ident(session_user))::oid
-            AND pg_catalog.starts_with(setconfig[place], 'default_transaction_read_only='))";
 
 /// The SQLSTATE class with which Postgres refuses logins while it starts or shuts down.
 const NOT_RUNNING: &str = "57P";
@@ -89,15 +69,20 @@ struct Refusal {
 
 impl Login {
     /// Logs in at one host, with or without TLS as `sslmode` says.
-    pub(super) async fn at(host: &Host, parameters: &Parameters, purpose: &Purpose<'_>) -> Result<Self, LoginError> {
+    pub(super) async fn at(
+        host: &Host,
+        parameters: &Parameters,
+        purpose: &Purpose<'_>,
+        last_probe: Option<&LastProbe>,
+    ) -> Result<Self, LoginError> {
         let (first, second) = parameters.encryption.attempts;
-        let refusal = match attempt(host, first, parameters, purpose).await {
+        let refusal = match attempt(host, first, parameters, purpose, last_probe).await {
             Ok(login) => return Ok(login),
             Err(refusal) => refusal,
         };
         let failure = |error| LoginError { error, has_answered: refusal.has_answered };
         let Some(second) = second.filter(|_| refusal.may_be_encryption) else { return Err(failure(refusal.error)) };
-        let second = attempt(host, second, parameters, purpose).await;
+        let second = attempt(host, second, parameters, purpose, last_probe).await;
         if second.is_ok() && refusal.is_of_handshake {
             parameters.encryption.fallback_warning.call_once(|| {
                 tracing::warn!(
@@ -117,8 +102,13 @@ impl Login {
 
     /// `announced` is the process id that the server has sent at the login. A pooler makes one up,
     /// because requests to cancel a query must reach the pooler.
-    async fn examine(mut wire: Wire, announced: Option<i32>, parameters: &Parameters) -> Result<Self, SessionError> {
-        let row = <[String; 15]>::try_from(wire.query(FIRST_QUERY).await?);
+    async fn examine(
+        mut wire: Wire,
+        announced: Option<i32>,
+        parameters: &Parameters,
+        last_probe: Option<&LastProbe>,
+    ) -> Result<Self, SessionError> {
+        let row = <[String; 15]>::try_from(first_query::row(&mut wire, last_probe).await?);
         let row =
             row.map_err(|_| SessionError::Unreachable("the server does not answer as Postgres does".to_owned()))?;
         let [pid, is_standby, read_only, date_style, path, float_digits, rest @ ..] = row;
@@ -203,7 +193,13 @@ impl Login {
     }
 }
 
-async fn attempt(host: &Host, tls: Tls, parameters: &Parameters, purpose: &Purpose<'_>) -> Result<Login, Refusal> {
+async fn attempt(
+    host: &Host,
+    tls: Tls,
+    parameters: &Parameters,
+    purpose: &Purpose<'_>,
+    last_probe: Option<&LastProbe>,
+) -> Result<Login, Refusal> {
     let mut wire = Wire::dial(host, tls, &parameters.encryption).await.map_err(|error| match error {
         DialError::Socket(error) => Refusal::new(error, false),
         DialError::Unfit(error) => Refusal::new(error, true),
@@ -222,7 +218,7 @@ async fn attempt(host: &Host, tls: Tls, parameters: &Parameters, purpose: &Purpo
             if code == NOT_AUTHORIZED || message.contains("SSL"));
         Refusal { may_be_encryption: has_alternative && is_refused, ..Refusal::new(error, wire.has_received) }
     })?;
-    Login::examine(wire, announced, parameters).await.map_err(|error| Refusal::new(error, true))
+    Login::examine(wire, announced, parameters, last_probe).await.map_err(|error| Refusal::new(error, true))
 }
 
 impl Refusal {

@@ -56,7 +56,7 @@ pub(crate) struct Sending<'s> {
     /// The time limit for getting a connection, and again for each batch.
     pub(crate) limit: Duration,
     pub(crate) load: &'s GroupLoad,
-    /// As [`WriteLimits::lock_wait`].
+    /// As [`WriteLimits::lock_wait`]. Only write-behind has this limit.
     pub(crate) lock_wait: Option<Duration>,
     /// Is called before each batch. The batch fails if the result is false.
     pub(crate) may_begin: &'s (dyn Fn() -> bool + Sync),
@@ -184,9 +184,13 @@ impl GroupWrites {
             Ok(connection) => connection,
             Err(error) => return Sent::failed(part.len(), Failure::before(error)),
         };
-        if !may_begin() {
+        // A former primary would take the writes, and the new one would lack them. Write-behind can wait.
+        let doubt = lock_wait.and_then(|_| targets.primary().doubt());
+        if let Some(reason) =
+            doubt.or_else(|| (!may_begin()).then(|| "the write was cancelled before it was sent".to_owned()))
+        {
             lease.answered(connection);
-            return Sent::failed(part.len(), Failure::try_again("the write was cancelled before it was sent"));
+            return Sent::failed(part.len(), Failure::try_again(&reason));
         }
         let began = Instant::now();
         let deadline = began + limit;

@@ -17,13 +17,14 @@ use forebay_cluster::Standing;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, Fact, StateChange as Agreed, Subject};
 use forebay_feed::{Barrier, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Visibility};
-use forebay_origin::{DerivedGroups, Feed, ServerId, Unfollowed, Xid};
+use forebay_origin::{DerivedGroups, Feed, Unfollowed, Xid};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
 
 use super::server;
 use crate::base::guards::Guard;
+use crate::cache::groups::feed_facts::ServerChange;
 use crate::cache::groups::{derived, unfollowed};
 use crate::cache::{CacheDriver, groups};
 use crate::redis::pubsub::changes as announce;
@@ -79,7 +80,7 @@ struct ToInvalidate {
     /// The new set of groups whose changes no feed reports.
     unfollowed: Option<Unfollowed>,
     /// The new server of the feeds.
-    server: Option<ServerId>,
+    server: Option<ServerChange>,
     /// New rules of feeds.
     derived: Vec<(Feed, Arc<DerivedGroups>)>,
     /// Shared with the callers that have added to this batch.
@@ -278,11 +279,9 @@ impl EventHandler {
     }
 
     async fn apply(&self, mut next: ToInvalidate) {
-        if let Some(((former, server), origin)) =
-            server::change(&self.driver.cache).zip(self.driver.cache.origin.as_ref())
-        {
+        if let Some((server, origin)) = server::change(&self.driver.cache).zip(self.driver.cache.origin.as_ref()) {
             // The other groups get a gap from their feed.
-            next.groups.extend(origin.groups().unfollowed().filter(|_| former.is_some()).map(str::to_owned));
+            next.groups.extend(origin.groups().unfollowed().filter(|_| server.former.is_some()).map(str::to_owned));
             next.server = Some(server);
         }
         let invalidated = next.groups.clone();
@@ -290,8 +289,8 @@ impl EventHandler {
             Some(member) => self.agree(&member.membership, next).await,
             None => {
                 let Some(origin) = &self.driver.cache.origin else { return };
-                if next.server.is_some() {
-                    origin.set_followed_server(next.server);
+                if let Some(server) = next.server {
+                    origin.set_followed_server(Some(server.present));
                 }
                 if let Some(unfollowed) = next.unfollowed {
                     origin.set_unfollowed(unfollowed).await;
@@ -320,7 +319,7 @@ impl EventHandler {
         let memories =
             batch.memories.iter().map(|(feed, memory)| Subject::Checkpoint.fact_about(feed.as_str(), memory.to_text()));
         let rules = batch.derived.iter().map(|(feed, groups)| derived::fact(*feed, groups));
-        let server = batch.server.map(|server| Subject::FollowedServer.fact(server.to_string()));
+        let server = batch.server.iter().flat_map(ServerChange::facts);
         let unfollowed = batch.unfollowed.iter().flat_map(unfollowed::facts);
         let facts: Vec<_> = memories.chain(unfollowed).chain(rules).chain(server).collect();
         let concerns_entries = !groups.is_empty();

@@ -15,7 +15,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use forebay_cluster::levels;
 use forebay_feed::{ChangeFeed, FeedEvent, FeedMemory};
 use forebay_origin::Feed;
 use futures_util::stream::FuturesOrdered;
@@ -26,7 +25,7 @@ use tracing::{error, warn};
 
 use super::events::{EventHandler, Handled};
 use crate::base::budget;
-use crate::cache::groups::feed_facts::FeedRequest;
+use crate::cache::groups::feed_facts;
 use crate::cache::groups::one_line;
 
 /// Pause before another attempt to follow a feed whose configuration does not work, or whose
@@ -75,10 +74,8 @@ impl Follower {
         let Some(origin) = &cache.origin else { return };
         let mut reported = None;
         if let Some(member) = cache.core.member() {
-            origin.set_older_cluster(member.membership.state().borrow().formed_by().is_none());
-            origin.set_upgraded(member.membership.state().borrow().level() >= levels::CHANGE_TABLE);
-            let request = FeedRequest::of(&member.membership.state().borrow());
-            origin.set_feeds_paused(request.pauses).await;
+            let state = Arc::clone(&member.membership.state().borrow());
+            feed_facts::apply(origin, &state).await;
         }
         loop {
             let mut config = forebay_feed::FeedConfig::of(origin, self.term, self.checkpoint());

@@ -12,20 +12,20 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use forebay_cluster::state::StateChange;
-use forebay_origin::ServerId;
 use tracing::info;
 
+use crate::cache::groups::feed_facts::ServerChange;
 use crate::cache::{Cache, groups};
 
 /// The server that the feed leader has announced last, and its present one, if these differ.
-pub(super) fn change(cache: &Cache) -> Option<(Option<ServerId>, ServerId)> {
+pub(super) fn change(cache: &Cache) -> Option<ServerChange> {
     let origin = cache.origin.as_ref()?;
     let announced = match cache.core.member() {
         Some(member) => groups::feed_facts::recorded_server(&member.membership.state().borrow()),
         None => origin.followed_server(),
     };
     let present = origin.endpoint_of_feeds().server().filter(|present| Some(present) != announced.as_ref())?;
-    Some((announced, present))
+    Some(ServerChange { former: announced, present })
 }
 
 /// Invalidates all groups whenever this node's sessions get other settings, such as a new time zone.

@@ -1,8 +1,8 @@
 //! The facts in the cluster's state that concern all feeds: their server, and an operator's pause.
 
 use forebay_cluster::levels;
-use forebay_cluster::state::{ClusterState, StateChange, Subject};
-use forebay_origin::ServerId;
+use forebay_cluster::state::{ClusterState, Fact, StateChange, Subject};
+use forebay_origin::{Origin, ServerId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,28 @@ pub struct FeedReport {
     pub obstacle: Option<String>,
     /// The objects that stay in the database during the pause.
     pub kept: Vec<String>,
+}
+
+/// A change of the server that the feeds follow.
+#[derive(Debug)]
+pub struct ServerChange {
+    pub former: Option<ServerId>,
+    pub present: ServerId,
+}
+
+/// Tells the origin what a state of the cluster means for its feeds and its connections.
+pub async fn apply(origin: &Origin, state: &ClusterState) {
+    origin.set_older_cluster(state.formed_by().is_none());
+    origin.set_upgraded(state.level() >= levels::CHANGE_TABLE);
+    origin.set_handing_over(state.level() >= levels::OBJECT_HANDOVER);
+    origin.set_feeds_paused(FeedRequest::of(state).pauses).await;
+}
+
+impl ServerChange {
+    pub fn facts(&self) -> impl Iterator<Item = Fact> {
+        let former = self.former.as_ref().map(|server| Subject::FormerServer.fact(server.to_string()));
+        former.into_iter().chain([Subject::FollowedServer.fact(self.present.to_string())])
+    }
 }
 
 impl FeedRequest {
@@ -42,10 +64,14 @@ impl FeedRequest {
     }
 }
 
-/// The server that the feeds follow. A feed leader of an earlier release would not update it.
-pub(super) fn agreed_server(state: &ClusterState) -> Option<ServerId> {
+/// Tells the origin the server that the feeds follow. A node that has just started also leaves the one before it.
+pub(super) fn follow_server(origin: &Origin, state: &ClusterState) {
+    // A feed leader of an earlier release would not update the facts.
     let is_kept_up = state.oldest_member().is_some_and(|member| member.release() >= levels::FOLLOWED_SERVER);
-    recorded_server(state).filter(|_| is_kept_up)
+    if is_kept_up && origin.followed_server().is_none() {
+        origin.set_followed_server(state.facts().get(Subject::FormerServer).map(ServerId::from));
+    }
+    origin.set_followed_server(recorded_server(state).filter(|_| is_kept_up));
 }
 
 pub fn recorded_server(state: &ClusterState) -> Option<ServerId> {

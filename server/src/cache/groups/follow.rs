@@ -5,14 +5,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use forebay_cluster::NodeNumber;
-use forebay_cluster::levels;
 use forebay_cluster::state::{ClusterState, GroupsText};
 use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
-use super::feed_facts::{FeedRequest, agreed_server};
-use super::{AgreedGroups, Sources, derived, differences, file, held, one_line, tables, unfollowed};
+use super::{AgreedGroups, Sources, derived, differences, feed_facts, file, held, one_line, tables, unfollowed};
 use crate::cache::Cache;
 use crate::cache::freshness::sweep::revalidate_all;
 use crate::core::member::settings::GROUPS;
@@ -90,11 +88,9 @@ impl Follower {
     /// Invalidates the groups whose generation ([`crate::cache::groups::invalidated`]) has changed.
     async fn invalidate_changed(&mut self, state: &ClusterState) {
         let Some(origin) = &self.cache.origin else { return };
-        origin.set_older_cluster(state.formed_by().is_none());
-        origin.set_upgraded(state.level() >= levels::CHANGE_TABLE);
-        origin.set_feeds_paused(FeedRequest::of(state).pauses).await;
+        feed_facts::apply(origin, state).await;
         // These come first, so that each entry of a new generation is stored by the new rules.
-        origin.set_followed_server(agreed_server(state));
+        feed_facts::follow_server(origin, state);
         let mut unfollowed = unfollowed::agreed(state);
         unfollowed.groups.extend(self.cache.groups.lacked_by_leader.lock().iter().cloned());
         origin.set_unfollowed(unfollowed).await;

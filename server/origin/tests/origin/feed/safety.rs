@@ -88,6 +88,31 @@ async fn former_triggers_of_an_administrator_work_with_a_warning_until_the_scrip
 }
 
 #[tokio::test]
+async fn a_login_keeps_its_objects_until_the_upgrade_is_finished() {
+    let postgres = TestPostgres::start().await;
+    let schema = "CREATE ROLE owner; GRANT CREATE ON DATABASE postgres TO owner; CREATE ROLE app LOGIN IN ROLE owner; \
+                  CREATE TABLE users (id int PRIMARY KEY); ALTER TABLE users OWNER TO owner";
+    postgres.sql("postgres", schema).await;
+    let app =
+        OriginConfig { url: postgres.url("postgres").replace("postgres@", "app@"), ..shop::long_timeout(&postgres) };
+    let origin = shop::origin(app, groups(&group("user", "users(id)", "notify"))).await;
+    origin.set_handing_over(false);
+    let config = FeedConfig { hands_over: origin.handing_over(), ..config(1, None) };
+    let mut feed = forebay_feed::follow(&origin, Feed::Notify, config).unwrap();
+    gap(&mut feed).await;
+    let owner = "SELECT proowner::regrole FROM pg_proc WHERE proname LIKE 'forebay%'";
+    assert_eq!(postgres.sql("postgres", owner).await, "app");
+    origin.set_handing_over(true);
+    let handover = async {
+        while postgres.sql("postgres", owner).await != "owner" {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), handover).await.expect("the owner gets the function");
+    feed.close().await;
+}
+
+#[tokio::test]
 async fn former_triggers_that_the_feed_may_not_drop_are_reported() {
     let schema =
         "CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app; SET ROLE app; CREATE TABLE users (id int)";
