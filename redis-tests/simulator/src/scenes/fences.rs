@@ -48,7 +48,13 @@ impl Stage {
         self.world.database.borrow_mut().stall_replica(now() + 3 * SECOND);
         self.stall_feed(faults, 3 * SECOND).await;
         self.update_row();
-        self.read_row_for(2 * SECOND).await;
+        // A load goes to the replica with the lower latency, so ever slower loads alternate between the two.
+        for latency in [SECOND / 10, SECOND / 5, SECOND * 2 / 5] {
+            self.world.database.borrow_mut().loads_held_until = now() + latency;
+            self.read_row(self.owner).await;
+            sleep(SECOND / 5).await;
+        }
+        self.read_row_for(SECOND).await;
     }
 
     pub(super) async fn missed_removal(&self) {

@@ -347,6 +347,8 @@ mod faults {
         cluster.nodes[0].start();
         cluster.await_settled();
         let mut client = cluster.nodes[0].connect();
+        // The start of the feed writes to Raft's log, which is on the same disk.
+        client.await_reply("FOREBAY.SYNC", &Reply::ok());
         assert_eq!(client.command("SET register:1 1"), Reply::ok());
         database.stop();
         disk.fill();
