@@ -51,13 +51,16 @@ pub(super) async fn follow_until_closed<S: Source>(mut source: S) {
             Err(end) = source.follow() => end,
             () = moved => End::Moved,
         };
+        let has_other_server = witness.has_other_server();
         witness.leave();
         match end {
             End::Closed => return,
             End::Failed(error) => source.failed(&error),
             End::Lost(reason) => source.lost(reason),
+            End::Paused => continue,
             End::Moved => {
-                tracing::warn!("the change feed connects again, because {MOVED}");
+                let reason = if has_other_server { MOVED } else { "new connections differ from the open ones" };
+                tracing::warn!("the change feed connects again, because {reason}");
                 source.outlet().health.update(|status| status.state = FeedState::Starting);
             }
         }

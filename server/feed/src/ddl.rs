@@ -76,9 +76,9 @@ pub(super) async fn execute(connection: &mut PgConnection, statements: &str) -> 
     let result = run(connection, statements.to_owned()).await;
     let is_undefined =
         matches!(&result, Err(SessionError::Statement { code, .. }) if UNDEFINED.contains(&code.as_str()));
-    // The statements may have begun a transaction.
-    let enabled = "ROLLBACK; SELECT FROM pg_event_trigger WHERE evtenabled <> 'D'";
-    if !is_undefined || run(connection, enabled.to_owned()).await?.is_empty() {
+    let rollback = if statements.starts_with("BEGIN;") { "ROLLBACK; " } else { "" };
+    let enabled = format!("{rollback}SELECT FROM pg_event_trigger WHERE evtenabled <> 'D'");
+    if !is_undefined || run(connection, enabled).await?.is_empty() {
         return result;
     }
     run(connection, format!("{WIDEN_PATH}; {statements}")).await

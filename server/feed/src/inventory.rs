@@ -47,7 +47,21 @@ pub struct FeedObject {
     /// The statement that drops it.
     pub removal: String,
     /// The database's error, if the statement has failed.
-    pub refusal: Option<String>,
+    pub refusal: Option<RemovalError>,
+}
+
+/// The database's refusal to drop an object.
+#[derive(Debug)]
+pub struct RemovalError {
+    pub message: String,
+    /// True if a later attempt may succeed, for example because a table was locked.
+    pub is_passing: bool,
+}
+
+impl From<SessionError> for RemovalError {
+    fn from(error: SessionError) -> Self {
+        RemovalError { message: error.to_string(), is_passing: is_passing(&error) }
+    }
 }
 
 /// Lists the objects of [`OriginConfig::feed_name`].
@@ -78,6 +92,8 @@ pub fn remove_feed_objects(config: &OriginConfig) -> BoxFuture<'_, Result<Invent
             return Ok(sqlite::remove_objects(config).await?);
         }
         let mut footprint = Footprint::look_up(config).await?;
+        // A former primary is read-only by this setting.
+        ddl::execute(&mut footprint.connection, "SET default_transaction_read_only = off").await?;
         let is_in_use = !footprint.claim().await?;
         let mut inventory = Inventory { is_in_use, ..footprint.inventory().await? };
         for object in inventory.objects.iter_mut().filter(|_| !is_in_use) {
@@ -89,23 +105,8 @@ pub fn remove_feed_objects(config: &OriginConfig) -> BoxFuture<'_, Result<Invent
     .boxed()
 }
 
-/// Restores the replica identities that the feed has set, after its publication is gone. Returns the
-/// objects that stay in the database.
-///
-/// # Errors
-/// When the primary does not respond, or refuses a query.
-pub fn restore_identities(config: &OriginConfig) -> BoxFuture<'_, Result<Inventory, FootprintError>> {
-    async move {
-        if !config.is_sqlite() {
-            Footprint::look_up(config).await?.add_identities(&mut Inventory::default(), true).await?;
-        }
-        list_feed_objects(config).await
-    }
-    .boxed()
-}
-
 impl Footprint {
-    async fn inventory(&mut self) -> Result<Inventory, SessionError> {
+    pub(super) async fn inventory(&mut self) -> Result<Inventory, SessionError> {
         let Footprint { connection, name } = self;
         let object = |description, removal| FeedObject { description, removal, refusal: None };
         let (own, other_slots): (Vec<_>, _) =
@@ -129,7 +130,11 @@ impl Footprint {
 
     /// Lists the altered tables and their record. With `restores`, each table gets its former identity,
     /// unless a publication may rely on `FULL`. The record is dropped when no table needs it.
-    async fn add_identities(&mut self, inventory: &mut Inventory, restores: bool) -> Result<(), SessionError> {
+    pub(super) async fn add_identities(
+        &mut self,
+        inventory: &mut Inventory,
+        restores: bool,
+    ) -> Result<(), SessionError> {
         let Some(altered) = record::read(&mut self.connection, &self.name, Reader::Command).await? else {
             return Ok(());
         };
@@ -173,13 +178,13 @@ impl Footprint {
 
     /// Runs a statement, again while a table is locked. Returns the database's error, if there is
     /// one.
-    async fn run(&mut self, statement: &str) -> Result<Option<String>, SessionError> {
+    async fn run(&mut self, statement: &str) -> Result<Option<RemovalError>, SessionError> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             match ddl::execute(&mut self.connection, statement).await {
                 Ok(_) => return Ok(None),
                 Err(error) if is_passing(&error) && Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
-                Err(error @ SessionError::Statement { .. }) => return Ok(Some(error.to_string())),
+                Err(error @ SessionError::Statement { .. }) => return Ok(Some(error.into())),
                 Err(error) => return Err(error),
             }
         }

@@ -23,7 +23,7 @@
 //! | `visibility` | waits until new snapshots see a transaction |
 //! | `address` | opens the feeds' connections |
 //! | `footprint`, `usage` | removes the objects that feeds have created in the database, unless another node uses them |
-//! | `inventory` | lists and removes these objects for `forebay feed` |
+//! | `inventory`, `leaving` | lists and removes these objects for `forebay feed` |
 //! | `examine` | finds problems before a feed starts, and prints the SQL that solves them |
 
 #![forbid(unsafe_code)]
@@ -45,6 +45,7 @@ mod identity;
 mod inventory;
 mod kafka;
 mod lasting;
+mod leaving;
 mod log_once;
 mod lookup;
 mod model;
@@ -81,7 +82,8 @@ pub use wal::slot::ListedSlot;
 pub use witness::Endpoints;
 
 pub use examine::{examine, feed_sql, try_feeds};
-pub use inventory::{FeedObject, Inventory, list_feed_objects, remove_feed_objects, restore_identities};
+pub use inventory::{FeedObject, Inventory, RemovalError, list_feed_objects, remove_feed_objects};
+pub use leaving::leave_database;
 
 use forebay_origin::{Fault, Feed, Origin};
 use futures_util::FutureExt;

@@ -135,6 +135,8 @@ pub(super) enum End {
     Failed(SessionError),
     /// The feed has to start again, and changes may have been missed.
     Lost(String),
+    /// An operator has paused the feed.
+    Paused,
     /// New connections differ from those of the feed.
     Moved,
 }
@@ -260,6 +262,16 @@ impl Outlet {
         }
     }
 
+    /// True if the feed has no groups because of a pause. Its objects are left to [`crate::leave_database`] then.
+    pub(super) fn is_paused(&self, feed: Feed) -> bool {
+        self.config.is_paused() && !is_wanted(&self.groups.borrow(), feed)
+    }
+
+    /// Ends an attempt whose feed has no groups any more.
+    pub(super) fn end_unwanted(&self) -> End {
+        if self.config.is_paused() { End::Paused } else { End::Lost("no group needs the feed".to_owned()) }
+    }
+
     /// Waits until a group uses `feed`.
     pub(super) async fn wait_until_wanted(&mut self, feed: Feed) -> Result<(), End> {
         loop {
@@ -272,6 +284,7 @@ impl Outlet {
                 return Ok(());
             }
             self.witness.leave();
+            self.restores = Restores::new(self.config.watch_every);
             let (state, reason) =
                 if self.config.is_paused() { (FeedState::Paused, PAUSED) } else { (FeedState::Starting, "") };
             self.health.update(|status| {

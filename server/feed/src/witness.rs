@@ -40,7 +40,7 @@ const LEAST_LIMIT: Duration = Duration::from_secs(5);
 /// The share of that limit between two probes. The rest is for the login and the invalidation.
 const SHARE_OF_LIMIT: f64 = 0.6;
 
-pub(super) const MOVED: &str = "the address of the database leads to another server, or sessions have new settings";
+pub(super) const MOVED: &str = "the address of the database leads to another server";
 const SPLIT: &str = "--origin leads to another server or database than --feed-origin";
 
 /// The columns of [`Signs`]. A standby is a reader of the log without a logical slot.

@@ -35,6 +35,8 @@ const TOO_MANY_CONNECTIONS: &str = "53300";
 /// The same in PgBouncer's words. It has one SQLSTATE for all errors.
 const POOLER_IS_FULL: &str = "no more connections allowed";
 
+const FORMER_PRIMARY: &str = "the address leads to a former primary again, which is refused for 30 s after a switchover, and while it is read-only";
+
 /// The URL of a primary.
 #[derive(Debug)]
 pub struct Endpoint {
@@ -154,9 +156,10 @@ impl Endpoint {
                 "{url} leads to a former primary again, so the node goes back to it; unless it has caught up, it lacks recent commits"
             ),
             Arrival::Refused => {
-                let problem = "the address leads to a former primary again; let it lead to the present one";
-                self.note(Instant::now(), ProbeOutcome::Refused(problem.to_owned()));
-                return Err(SessionError::Unreachable(problem.to_owned()));
+                // The database may really have moved back, so the open connections are no better.
+                self.generation.send_modify(|generation| generation.0 += 1);
+                self.note(Instant::now(), ProbeOutcome::Refused(FORMER_PRIMARY.to_owned()));
+                return Err(SessionError::Unreachable(FORMER_PRIMARY.to_owned()));
             }
         }
         if !matches!(arrival, Arrival::Same | Arrival::Tolerated) {
@@ -285,6 +288,11 @@ impl ProbeOutcome {
     /// The message for a login that has failed for this `reason`, while other connections work.
     pub fn doubt(reason: &str) -> String {
         format!("the database may have moved, because a new connection fails: {reason}")
+    }
+
+    /// True if the URL may lead to another server than the open connections.
+    pub(crate) fn casts_doubt(&self) -> bool {
+        matches!(self, ProbeOutcome::Refused(_) | ProbeOutcome::Down(_))
     }
 
     fn is_failure(&self) -> bool {

@@ -283,6 +283,14 @@ impl OriginSession {
         Ok(self)
     }
 
+    /// True if the server is read-only for all roles, as a former primary is.
+    pub(crate) async fn is_demoted(&mut self) -> Result<bool, SessionError> {
+        match self {
+            OriginSession::Postgres(session) => session.is_demoted().await,
+            OriginSession::Sqlite(_) | OriginSession::Model(_) => Ok(false),
+        }
+    }
+
     /// Checks that the database answers.
     pub(crate) async fn ping(&mut self) -> Result<(), SessionError> {
         match self {

@@ -4,6 +4,7 @@ use forebay_redis_tests::cluster::balancer::Balancer;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
+use forebay_redis_tests::server::forebay_command;
 use forebay_test_postgres::PoolMode;
 
 use super::{FEEDS, Guest, TIMEOUT, USERS, group, names};
@@ -82,6 +83,51 @@ fn a_name_that_leads_back_for_a_moment_brings_no_old_value() {
     assert!(eventually(TIMEOUT, || guest.get("users:1").words().contains("former primary")));
     name.lead_to(loopback(new.port()));
     assert_follows(&mut guest, &new, "the return");
+}
+
+#[test]
+fn open_connections_serve_no_old_row_after_a_quick_switchback() {
+    let (mut guest, name, new) = before_switchover(&names("users", "wal"), &["--feed-down-ttl", "5s"]);
+    name.lead_to(loopback(new.port()));
+    assert_follows(&mut guest, &new, "the switchover");
+    name.lead_to(loopback(guest.database.port()));
+    guest.database.sql("UPDATE users SET name = 'Uma' WHERE id = 1");
+    let mut reply = Reply::NilBulk;
+    assert!(eventually(TIMEOUT, || {
+        reply = guest.get("users:1");
+        reply != Reply::bulk("Ida")
+    }));
+    assert!(reply.words().contains("former primary"), "{reply}");
+}
+
+#[test]
+fn a_read_only_former_primary_serves_no_row_while_the_new_one_refuses_the_login() {
+    let database = Database::start(&format!("{USERS} CREATE ROLE app SUPERUSER LOGIN"));
+    let ((name, url), new) = (name_of(&database), database.standby());
+    let url = url.replace("postgres@", "app@");
+    let mut guest = Guest::at(database, &url, &names("users", "wal"), &["--feed-down-ttl", "5s"]);
+    assert_eq!(guest.get("users:1"), Reply::bulk("Ann"));
+    guest.database.make_read_only();
+    new.sql("SELECT pg_promote()");
+    new.sql(&format!("ALTER ROLE app NOLOGIN; {RENAME}"));
+    name.lead_to(loopback(new.port()));
+    assert!(eventually(TIMEOUT, || guest.get("users:1").is_error("ORIGINDOWN")));
+    new.sql("ALTER ROLE app LOGIN");
+    guest.client.await_reply("GET users:1", &Reply::bulk("Eva"));
+}
+
+#[test]
+fn feed_remove_cleans_a_read_only_former_primary() {
+    for feed in FEEDS {
+        let (mut guest, name, new) = before_switchover(&names("users", feed), &[]);
+        guest.database.make_read_only();
+        name.lead_to(loopback(new.port()));
+        assert_follows(&mut guest, &new, feed);
+        for (action, words) in [("remove", "removed: "), ("list", "has no objects")] {
+            let done = forebay_command().args(["feed", action, "--origin", &guest.database.url()]).output().unwrap();
+            assert!(done.status.success() && String::from_utf8_lossy(&done.stdout).contains(words), "{done:?}");
+        }
+    }
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! The steps of docs/upgrading-postgres.md, while an application writes and reads.
 
+use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
+use std::process::Stdio;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
@@ -11,9 +13,10 @@ use forebay_redis_tests::cluster::balancer::Balancer;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::loopback;
 use forebay_redis_tests::reply::Reply;
+use forebay_redis_tests::server::forebay_command;
 use forebay_redis_tests::stop_on_drop::StopOnDrop;
 
-use super::{Guest, USERS, group, names};
+use super::{Guest, USERS, begin, group, names};
 
 /// Tables for which the feed would like old rows.
 const MORE_TABLES: &str = "
@@ -71,7 +74,8 @@ fn pause(guest: &mut Guest) {
 }
 
 fn resume(guest: &Guest) {
-    assert!(guest.node.administer(&["feed", "resume"]).unwrap().contains("follow the database again"));
+    let output = guest.node.administer(&["feed", "resume"]).unwrap();
+    assert!(output.contains("from triggers") && output.contains("follow the database again"), "{output}");
 }
 
 #[test]
@@ -87,7 +91,31 @@ fn paused_feeds_leave_the_database_and_limit_lifetimes() {
         assert_eq!(guest.get("users:2"), Reply::bulk("Bo"));
         pause(guest);
         resume(guest);
+        let log = guest.node.process().output();
+        let wrong = [" ERROR ", "no group need", "a restore may be", "no transaction in progress"];
+        assert!(log.contains("feeds are paused") && !wrong.iter().any(|words| log.contains(words)), "{log}");
     });
+}
+
+#[test]
+fn a_pause_waits_for_a_table_that_is_in_use() {
+    // The first table has triggers, and the second one `REPLICA IDENTITY FULL`.
+    for (table, reason) in [("users", "public.users is in use by pid"), ("posts", "public.posts cannot be undone yet")]
+    {
+        let mut guest = Guest::start(&format!("{USERS} {MORE_TABLES}"), &groups(), &[]);
+        guest.database.await_sql("SELECT relreplident FROM pg_class WHERE relname = 'posts'", "f");
+        let reader = begin(&guest.database, &format!("SELECT FROM {table}"));
+        let node = loopback(guest.node.ports().peer).to_string();
+        let pausing = forebay_command().args(["feed", "pause", "--node", &node]).stdout(Stdio::piped()).spawn();
+        let mut pausing = pausing.unwrap();
+        let mut lines = BufReader::new(pausing.stdout.take().unwrap()).lines().map(Result::unwrap);
+        assert!(lines.any(|line| line.starts_with("waiting: ") && line.contains(reason)), "{table}");
+        drop(reader);
+        assert!(lines.all(|line| !line.starts_with("kept")) && pausing.wait().unwrap().success(), "{table}");
+        assert_eq!(guest.database.sql(OBJECTS), "0");
+        resume(&guest);
+        assert!(!guest.node.process().output().contains("a restore may be"));
+    }
 }
 
 #[test]

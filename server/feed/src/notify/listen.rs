@@ -45,7 +45,9 @@ impl Source for Listener {
 
     async fn follow(&mut self) -> Result<Infallible, End> {
         let name = self.outlet.config.name.clone();
-        if !is_wanted(&self.outlet.groups.borrow_and_update(), Feed::Notify) {
+        if self.outlet.is_paused(Feed::Notify) {
+            self.memory = FeedMemory::default();
+        } else if !is_wanted(&self.outlet.groups.borrow_and_update(), Feed::Notify) {
             self.drop_triggers().await?;
         }
         self.outlet.wait_until_wanted(Feed::Notify).await?;
@@ -110,7 +112,7 @@ impl Listener {
         let groups = Arc::clone(&self.outlet.groups.borrow_and_update());
         if !is_wanted(&groups, Feed::Notify) {
             self.outlet.health.update(|status| status.state = FeedState::Starting);
-            return Err(End::Lost("no group needs the feed".to_owned()));
+            return Err(self.outlet.end_unwanted());
         }
         let (survey, sources) = self.prepare(&mut listening.control, &groups).await?;
         listening.take_sources(sources)?;

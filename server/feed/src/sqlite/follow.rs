@@ -119,7 +119,7 @@ impl Poller {
     async fn attach(&mut self, polling: &mut Polling, reason: &str) -> Result<(), End> {
         let groups = Arc::clone(&self.outlet.groups.borrow_and_update());
         if !is_wanted(&groups, Feed::Notify) {
-            return Err(End::Lost("no group needs the feed".to_owned()));
+            return Err(self.outlet.end_unwanted());
         }
         let mut surveyed = match self.install(&mut polling.database, &groups).await {
             Err(error) if is_read_only_error(&error) => return Err(self.outlet.refuse(read_only())),

@@ -92,7 +92,7 @@ pub(crate) async fn list_objects(config: &OriginConfig) -> Result<Inventory, Ses
 pub(crate) async fn remove_objects(config: &OriginConfig) -> Result<Inventory, SessionError> {
     let mut inventory = list_objects(config).await?;
     if let (Some(object), false) = (inventory.objects.first_mut(), inventory.is_in_use) {
-        object.refusal = remove(&config.url, &config.feed_name).await.err().map(|error| error.to_string());
+        object.refusal = remove(&config.url, &config.feed_name).await.err().map(Into::into);
     }
     Ok(inventory)
 }

@@ -155,7 +155,7 @@ impl Follower {
         let groups = Arc::clone(&self.outlet.groups.borrow_and_update());
         if !is_wanted(&groups, Feed::Wal) {
             // The stream ends here, because a slot can only be dropped when it has no reader.
-            return Err(End::Lost("no group needs the feed".to_owned()));
+            return Err(self.outlet.end_unwanted());
         }
         let survey = self.prepare(&mut stream.control, &groups).await?;
         if let Some(missed) = self.discarded.take() {

@@ -128,9 +128,9 @@ impl Follower {
         self.begin_anew();
         let name = &self.outlet.config.name;
         let slot = format!("{name}_{:08x}", rand::random::<u32>());
-        let gone = std::mem::take(&mut self.memory.slot);
+        let former = Some(std::mem::take(&mut self.memory.slot)).filter(|former| !former.is_empty());
         Slot::drop_all(control, name, "").await?;
-        tracing::info!(gone, slot, "the change feed creates a replication slot");
+        tracing::info!(slot, former, "the change feed creates a replication slot");
         self.create_slot(control, &slot).await?;
         self.memory.slot = slot;
         Ok(())

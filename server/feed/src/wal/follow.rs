@@ -92,6 +92,12 @@ impl Source for Follower {
     }
 
     async fn follow(&mut self) -> Result<Infallible, End> {
+        if self.outlet.is_paused(Feed::Wal) {
+            self.forget_slot();
+            self.outlet.health.update(|status| (status.retained_bytes, status.lag_bytes) = (0, 0));
+            self.discarded = Some("the feed was paused".into());
+            self.outlet.wait_until_wanted(Feed::Wal).await?;
+        }
         let mut control = self.outlet.connect(&self.address).await?;
         self.check_term(&mut control).await?;
         self.limit_log(&mut control).await?;
@@ -181,8 +187,10 @@ impl Follower {
         if is_wanted(&self.outlet.groups.borrow_and_update(), Feed::Wal) {
             return Ok(());
         }
-        self.memory = FeedMemory::default();
-        (self.reported, self.settling, self.gap) = (None, None, None);
+        if self.outlet.is_paused(Feed::Wal) {
+            return Err(End::Paused);
+        }
+        self.forget_slot();
         self.publications(control).await?;
         if !self.outlet.restores.may_alter(control).await?
             || !footprint::remove(control, &self.outlet.config.name, Feed::Wal).await?
@@ -195,6 +203,10 @@ impl Follower {
         // The feed starts again with a new connection, because this one may have been idle for
         // long.
         Err(End::Lost("no group needed the feed".to_owned()))
+    }
+
+    fn forget_slot(&mut self) {
+        (self.memory, self.reported, self.settling, self.gap) = Default::default();
     }
 
     pub(super) fn discard(&mut self, missed: Missed) {

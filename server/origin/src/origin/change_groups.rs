@@ -17,6 +17,7 @@ use crate::config::fault::Fault;
 use crate::endpoint::ReturnPolicy;
 use crate::group::faults::faults_of;
 use crate::group::served::{Groups, Queue, Rules, Served, Unfollowed};
+use crate::group::text::length;
 use crate::group::{Feed, GroupConfig, GroupId, Reads, WriteStrategy};
 use crate::load::batch::{Arrivals, BatchLimits, Batcher, Loader};
 use crate::load::shared::GroupLoad;
@@ -104,6 +105,14 @@ impl Origin {
         let _batchers = self.batchers.lock().await;
         if self.are_feeds_paused.swap(are_paused, Relaxed) != are_paused {
             self.send_groups_to_feeds();
+            if are_paused {
+                let ttl = length(self.config.feed_down_ttl);
+                tracing::warn!(
+                    "the change feeds are paused until `forebay feed resume`, so cached rows expire after {ttl}"
+                );
+            } else {
+                tracing::info!("the change feeds are resumed");
+            }
         }
     }
 

@@ -34,6 +34,8 @@ pub struct PostgresSession {
     /// promotion, the connection still applies this rule. So at worst a current value counts as
     /// outdated, and is not stored.
     pub(crate) of_standby: bool,
+    /// True if the session is read-only without a switchover: on a standby, or by a setting of its role.
+    is_always_read_only: bool,
     /// The server at the login, unless it was a standby.
     pub(crate) reached: Option<Reached>,
     /// True if a pooler has sent an exchange to another primary, where the prelude has stopped it.
@@ -71,6 +73,7 @@ impl PostgresSession {
             progress: None,
             clock: None,
             of_standby: server.is_standby,
+            is_always_read_only: server.is_standby || server.is_read_only && !server.is_read_only_for_all,
             reached,
             has_moved: false,
         })
@@ -89,6 +92,10 @@ impl PostgresSession {
 
     pub(crate) async fn ping(&mut self) -> Result<(), SessionError> {
         Ok(self.exchange(&[]).await.map(drop)?)
+    }
+
+    pub(crate) async fn is_demoted(&mut self) -> Result<bool, SessionError> {
+        Ok(!self.is_always_read_only && self.wire.query("SHOW default_transaction_read_only").await? == ["on"])
     }
 
     pub async fn close(self) {

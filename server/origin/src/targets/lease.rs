@@ -66,11 +66,12 @@ impl Lease {
     }
 
     /// A working connection: an idle one, or a new one. A connection that was idle for longer than
-    /// [`TRUSTED_IDLE`] must first answer a ping.
+    /// [`TRUSTED_IDLE`] must first answer a ping. While logins fail, its server must still be writable,
+    /// because a read-only one has probably been replaced.
     pub(crate) async fn connection(&mut self) -> Result<Connection, SessionError> {
-        if self.index == 0 && self.database().established_connections() > 0 {
-            self.targets.primary().recent_probe(TRUSTED_SERVER).await;
-        }
+        let is_in_doubt = self.index == 0
+            && self.database().established_connections() > 0
+            && self.targets.primary().recent_probe(TRUSTED_SERVER).await.outcome.casts_doubt();
         let (now, generation) = (Instant::now(), self.targets.primary().generation());
         let is_fit = |idle: &Connection| {
             idle.generation == generation && idle.reader_until.is_none_or(|until| now < until && !self.needs_primary)
@@ -79,7 +80,10 @@ impl Lease {
             return Box::pin(self.connect()).await;
         };
         let (is_fresh, limit) = (now.duration_since(idle.idle_since) < TRUSTED_IDLE, self.database().limits.timeout);
-        if is_fit(&idle) && (is_fresh || Box::pin(within(limit, idle.session.ping())).await.is_ok()) {
+        if is_fit(&idle)
+            && (is_fresh || Box::pin(within(limit, idle.session.ping())).await.is_ok())
+            && (!is_in_doubt || matches!(Box::pin(within(limit, idle.session.is_demoted())).await, Ok(false)))
+        {
             return Ok(idle);
         }
         // The other idle connections are older, and probably no better.

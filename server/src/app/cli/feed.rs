@@ -64,7 +64,7 @@ impl fmt::Display for Report {
         }
         for FeedObject { description, refusal, .. } in objects {
             match (refusal, self.action) {
-                (Some(refusal), _) => writeln!(out, "not removed: {description}: {refusal}")?,
+                (Some(refusal), _) => writeln!(out, "not removed: {description}: {}", refusal.message)?,
                 (None, _) if *is_in_use => writeln!(out, "in use: {description}")?,
                 (None, FeedAction::Remove) => writeln!(out, "removed: {description}")?,
                 (None, FeedAction::List) => writeln!(out, "not in use: {description}")?,

@@ -312,8 +312,12 @@ fn feed() -> Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(at_database("list", "Show the replication slots, the publication and the triggers; needs no node"))
-        .subcommand(at_database("remove", "Drop them, after all nodes have stopped"))
-        .subcommand(action("pause", "Make a running cluster drop them, for example for an upgrade of Postgres"))
+        .subcommand(at_database("remove", "Drop Forebay's objects in a database, after all nodes have stopped"))
+        .subcommand(action("pause", "Make a running cluster drop its replication slot and triggers").after_help(
+            "Run it before a major upgrade of Postgres or a blue/green switchover. Until `forebay feed resume`, cached \
+             rows expire\nafter --feed-down-ttl, so the database gets more loads, and FOREBAY.SYNC fails. A pause also \
+             finishes an upgrade of\nthe cluster, after which no node can go back to an earlier release.",
+        ))
         .subcommand(action("resume", "Make the cluster follow the database again; returns when it does"))
 }
 

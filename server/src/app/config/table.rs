@@ -307,7 +307,7 @@ static SETTINGS: &[Setting] = &[
         "node",
         "HOST:PEER_PORT",
         "",
-        "The node that `forebay cluster` and `forebay groups` connect to: any node of the cluster [default: this \
+        "The node that a command such as `forebay cluster` connects to: any node of the cluster [default: this \
          machine's node]",
     )
     .of_commands(),

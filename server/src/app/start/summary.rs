@@ -122,6 +122,7 @@ impl Summary<'_> {
         };
         let state = match feed.and_then(|feed| feed_state(self.node, feed)) {
             None | Some(FeedState::Following) => "",
+            Some(FeedState::Paused) => ", but the feed is paused until `forebay feed resume`",
             Some(_) => ", but the feed does not run yet",
         };
         let names = listed(&groups, |group| group.name.clone());

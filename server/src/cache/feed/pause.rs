@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_cluster::state::{StateChange, Subject};
-use forebay_feed::{FeedState, remove_feeds, restore_identities};
+use forebay_feed::{FeedState, leave_database};
 use forebay_origin::{Feed, Origin};
 use futures_util::FutureExt;
 
@@ -18,8 +18,11 @@ use crate::cache::groups::feed_facts::{FeedReport, FeedRequest};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// After this time, the feed leader reports that objects are still in use, and tries again.
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
+/// The pause between attempts grows up to this time, because each attempt briefly queues for a locked table.
+const LONGEST_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After this time, an attempt is given up. The objects that it has dropped stay dropped.
+const ATTEMPT_LIMIT: Duration = Duration::from_secs(30);
 
 /// The most objects that a report names. There can be a function for each of thousands of tables.
 const MOST_NAMED: usize = 10;
@@ -29,7 +32,7 @@ pub(super) async fn serve(cache: Arc<Cache>) -> Infallible {
     let (Some(origin), Some(member)) = (&cache.origin, cache.core.member()) else {
         return std::future::pending().await;
     };
-    let mut changes = member.membership.state();
+    let (mut changes, mut interval) = (member.membership.state(), CHECK_INTERVAL);
     loop {
         let state = Arc::clone(&changes.borrow_and_update());
         let (request, last) = (FeedRequest::of(&state), FeedRequest::of(&state).report(&state));
@@ -37,13 +40,16 @@ pub(super) async fn serve(cache: Arc<Cache>) -> Infallible {
             let _never_closed = changes.changed().await;
             continue;
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        let work = async { if request.pauses { Box::pin(leave(origin)).await } else { follow_again(&cache, origin) } };
+        interval = if last.is_some() && request.pauses { LONGEST_INTERVAL.min(2 * interval) } else { CHECK_INTERVAL };
+        let work = async {
+            tokio::time::sleep(interval).await;
+            if request.pauses { leave(origin).await } else { follow_again(&cache, origin) }
+        };
         let outcome = tokio::select! {
             outcome = work => outcome,
             _never_closed = changes.wait_for(|state| FeedRequest::of(state) != request).map(drop) => continue,
         };
-        let report = FeedReport { request, obstacle: outcome.clone().err(), kept: outcome.unwrap_or_default() };
+        let report = FeedReport { request, obstacle: outcome.clone().err(), notes: outcome.unwrap_or_default() };
         if last.as_ref() != Some(&report) {
             let fact = Subject::FeedReport.fact(serde_json::to_string(&report).unwrap_or_default());
             let _repeated_if_lost = member.membership.propose(StateChange::record([fact])).await;
@@ -51,17 +57,19 @@ pub(super) async fn serve(cache: Arc<Cache>) -> Infallible {
     }
 }
 
-/// Returns the objects that stay. No feed checks the replica identities during the pause, so they are restored.
+/// Returns a line for each object that stays.
 async fn leave(origin: &Origin) -> Result<Vec<String>, String> {
     if origin.groups().rules().any(|rules| is_pausable(rules.group.change_feed()) && rules.unfollowed_ttl.is_none()) {
         return Err("the groups are not unfollowed yet".to_owned());
     }
-    let in_use = |_| "the slot or the triggers are in use: by a locked table, or by another cluster".to_owned();
-    tokio::time::timeout(ATTEMPT_LIMIT, remove_feeds(origin)).await.map_err(in_use)?.map_err(|it| it.to_string())?;
-    let inventory = restore_identities(origin.config()).await.map_err(|error| error.to_string())?;
-    Ok(inventory.objects.into_iter().map(|object| object.description).take(MOST_NAMED).collect())
+    let late = |_| format!("the database has not dropped the objects within {ATTEMPT_LIMIT:?}");
+    let kept = tokio::time::timeout(ATTEMPT_LIMIT, leave_database(origin.config())).await.map_err(late)??;
+    let more = kept.len().checked_sub(MOST_NAMED).filter(|more| *more > 0);
+    let more = more.map(|more| format!("{more} more objects, which `forebay feed list` shows"));
+    Ok(kept.into_iter().take(MOST_NAMED).chain(more).map(|object| format!("kept: {object}")).collect())
 }
 
+/// Returns a line for each feed, because `--feed auto` may choose another one at the new server.
 fn follow_again(cache: &Cache, origin: &Origin) -> Result<Vec<String>, String> {
     let (groups, feeds) = (origin.groups(), cache.freshness.feeds());
     for rules in groups.rules().filter(|rules| is_pausable(rules.group.change_feed())) {
@@ -72,7 +80,9 @@ fn follow_again(cache: &Cache, origin: &Origin) -> Result<Vec<String>, String> {
             _ => return Err("the feeds are starting".to_owned()),
         }
     }
-    Ok(Vec::new())
+    let sources = [(Feed::Wal, "the write-ahead log"), (Feed::Notify, "triggers")];
+    let used = sources.into_iter().filter(|(feed, _)| groups.user_of(*feed).is_some());
+    Ok(used.map(|(feed, source)| format!("feed {}: changes come from {source}", feed.as_str())).collect())
 }
 
 /// The feed `kafka` has no objects in the database.

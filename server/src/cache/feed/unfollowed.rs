@@ -40,8 +40,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const REMINDER: Duration = Duration::from_secs(60);
 
 /// How long the error waits if the feeds only exclude groups of `--tables`. After a migration, the
-/// node removes or replaces such a group at its next look at the tables, within about 10 s.
-const MIGRATION_GRACE: Duration = Duration::from_secs(15);
+/// node removes or replaces such a group at its next look at the tables, within about 10 s. The same
+/// time applies after a pause.
+const ERROR_DELAY: Duration = Duration::from_secs(15);
 
 /// The observations of one feed.
 #[derive(Default)]
@@ -101,15 +102,16 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
         let unfollowed = Unfollowed { suspended: &suspended & &unfollowed, groups: unfollowed };
         if unfollowed != announced {
             let (newly, again) = (&unfollowed.groups - &announced.groups, &announced.groups - &unfollowed.groups);
+            let again = Vec::from_iter(groups.iter().map(|group| &group.name).filter(|name| again.contains(*name)));
             if !again.is_empty() {
-                info!(groups = ?Vec::from_iter(again), "entries have their usual lifetime again");
+                info!(groups = ?again, "entries have their usual lifetime again");
             }
             if !newly.is_empty() || !unfollowed.suspended.is_subset(&announced.suspended) {
                 let may_pass = groups
                     .iter()
                     .filter(|it| unfollowed.groups.contains(&it.name))
                     .all(|it| is_excluded_table(cache, it));
-                next_error = Instant::now() + if may_pass { MIGRATION_GRACE } else { Duration::ZERO };
+                next_error = Instant::now() + if may_pass { ERROR_DELAY } else { Duration::ZERO };
             }
             // The end of a suspension voids the loads that have begun during it.
             let invalidated = &newly | &(&unfollowed.suspended ^ &announced.suspended);
@@ -121,6 +123,9 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
             handler.await_present_epoch().await;
         }
         cache.groups.suspensions.lock().agreed.clone_from(&announced.suspended);
+        if origin.feeds_paused().load(Relaxed) && !has_unfollowed_topics(origin) {
+            next_error = Instant::now() + ERROR_DELAY;
+        }
         if let Some(notice) = notice(origin).filter(|_| Instant::now() >= next_error) {
             error!("{notice}; {}", panicked.unwrap_or_else(|| causes(cache)));
             next_error = Instant::now() + REMINDER;
@@ -154,6 +159,14 @@ impl Observed {
     }
 }
 
+/// A pause does not concern the feed `kafka`.
+fn has_unfollowed_topics(origin: &Origin) -> bool {
+    origin
+        .groups()
+        .rules()
+        .any(|rules| rules.unfollowed_ttl.is_some() && rules.group.change_feed() == Some(Feed::Kafka))
+}
+
 fn is_excluded_table(cache: &Cache, group: &GroupConfig) -> bool {
     group.is_of_table && group.change_feed().is_some_and(|feed| status_of(cache, feed).excluded.contains(&group.name))
 }
@@ -178,7 +191,8 @@ fn causes(cache: &Cache) -> String {
         }
         let fault = status.faults.iter().find(|fault| fault.problem == status.last_error);
         let fault = fault.or(status.faults.first().filter(|_| status.last_error.is_empty()));
-        format!("feed {}: {}", feed.as_str(), fault.map_or_else(|| status.last_error.clone(), one_line))
+        let cause = fault.map_or_else(|| status.last_error.clone(), one_line);
+        format!("feed {}: {}", feed.as_str(), if cause.is_empty() { "it is starting" } else { &cause })
     });
     causes.reduce(|all, next| format!("{all}; {next}")).unwrap_or_else(|| "the feed has just caught up".to_owned())
 }

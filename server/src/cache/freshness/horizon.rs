@@ -196,13 +196,15 @@ fn enforce(cache: &Cache) {
         let has_lapsed = left == Some(Duration::ZERO) && cache.core.guards.has(Guard::Horizon);
         if !horizons.lapsed[feed as usize].swap(has_lapsed, Relaxed) && has_lapsed {
             revalidate_all(cache);
-            warn!(
-                feed = feed.as_str(),
-                "commits of the last {} s may not have taken effect, so this node drops its loaded entries, and new ones \
-                 expire after {} (--feed-down-ttl)",
-                exposure.unwrap_or_default().as_secs(),
-                length(origin.unfollowed_ttl())
-            );
+            if !origin.feeds_paused().load(Relaxed) {
+                warn!(
+                    feed = feed.as_str(),
+                    "commits of the last {} s may not have taken effect, so this node drops its loaded entries, and new \
+                     ones expire after {} (--feed-down-ttl)",
+                    exposure.unwrap_or_default().as_secs(),
+                    length(origin.unfollowed_ttl())
+                );
+            }
         }
         if let Some(left) = left.filter(|left| !left.is_zero()) {
             due = due.min(cache.core.clock.unix_millis().saturating_add(left.as_millis() as UnixMillis));

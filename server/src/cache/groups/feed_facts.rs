@@ -17,8 +17,8 @@ pub struct FeedReport {
     pub request: FeedRequest,
     /// The reason why the request is not fulfilled yet.
     pub obstacle: Option<String>,
-    /// The objects that stay in the database during the pause.
-    pub kept: Vec<String>,
+    /// Lines for the operator, such as the objects that stay in the database during the pause.
+    pub notes: Vec<String>,
 }
 
 /// A change of the server that the feeds follow.

@@ -15,8 +15,11 @@ use crate::cache::groups::feed_facts::{FeedReport, FeedRequest};
 /// How long the command waits. The request stays in effect afterwards.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
-const PAUSED: &str = "the change feeds are paused, and the database has no replication slot of this cluster\n\
-                      until `forebay feed resume`, cached rows expire after --feed-down-ttl";
+/// The usual steps take less time, and need no line.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+
+const PAUSED: &str = "the change feeds are paused, and the cluster has dropped its replication slot and its triggers\n\
+                      until `forebay feed resume`, cached rows expire after --feed-down-ttl, and FOREBAY.SYNC fails";
 const RESUMED: &str = "the change feeds follow the database again";
 
 pub(super) async fn set_paused(admin: &Admin, pauses: bool) -> Result<(), AdministerError> {
@@ -27,22 +30,23 @@ pub(super) async fn set_paused(admin: &Admin, pauses: bool) -> Result<(), Admini
             levels::PAUSED_FEEDS
         )));
     }
+    let mut out = io::stdout();
     // A node that is rolled back would create the slot again.
     if pauses && state.level() < levels::PAUSED_FEEDS {
         admin.propose(StateChange::raise_level(levels::PAUSED_FEEDS)).await?;
+        writeln!(out, "the cluster's upgrade is finished, so nodes before {} cannot join it", levels::PAUSED_FEEDS)?;
     }
     let request = FeedRequest::of(&state).next(pauses);
     if let Applied::Refused(refusal) = admin.propose(request.proposal()).await? {
         return Err(AdministerError::Refused(refusal.to_string()));
     }
-    let mut out = io::stdout();
-    for object in await_report(admin, request, &mut out).await? {
-        writeln!(out, "kept: {object}")?;
+    for note in await_report(admin, request, &mut out).await? {
+        writeln!(out, "{note}")?;
     }
     Ok(writeln!(out, "{}", if pauses { PAUSED } else { RESUMED })?)
 }
 
-/// Returns the objects that stay in the database.
+/// Returns the notes of the last report.
 async fn await_report(
     admin: &Admin,
     request: FeedRequest,
@@ -52,8 +56,8 @@ async fn await_report(
         (Instant::now(), "the feed leader has not answered; does it have an --origin?".to_owned());
     while began.elapsed() < TIME_LIMIT {
         match cluster_state(admin).await.ok().and_then(|state| request.report(&state)) {
-            Some(FeedReport { obstacle: None, kept, .. }) => return Ok(kept),
-            Some(FeedReport { obstacle: Some(obstacle), .. }) if obstacle != reason => {
+            Some(FeedReport { obstacle: None, notes, .. }) => return Ok(notes),
+            Some(FeedReport { obstacle: Some(obstacle), .. }) if obstacle != reason && began.elapsed() > QUIET_TIME => {
                 writeln!(out, "waiting: {obstacle}")?;
                 reason = obstacle;
             }
