@@ -92,7 +92,7 @@ fn paused_feeds_leave_the_database_and_limit_lifetimes() {
         pause(guest);
         resume(guest);
         let log = guest.node.process().output();
-        let wrong = [" ERROR ", "no group need", "a restore may be", "no transaction in progress"];
+        let wrong = [" ERROR ", "feed starts again", "still in use", "a restore may be", "no transaction in progress"];
         assert!(log.contains("feeds are paused") && !wrong.iter().any(|words| log.contains(words)), "{log}");
     });
 }
