@@ -29,7 +29,7 @@ const TABLES: [&str; 3] = ["posts", "totals", "coded"];
 
 const OBJECTS: &str = "SELECT (SELECT count(*) FROM pg_replication_slots WHERE slot_name ~ '^forebay') \
     + (SELECT count(*) FROM pg_publication WHERE pubname ~ '^forebay') + (SELECT count(*) FROM pg_trigger WHERE tgname ~ '^forebay') \
-    + (SELECT count(*) FROM pg_class WHERE relreplident = 'f')";
+    + (SELECT count(*) FROM pg_class WHERE relreplident = 'f') + (SELECT count(*) FROM pg_namespace WHERE nspname ~ '^forebay')";
 
 /// The application's session. It is `None` while the database is down.
 type Application = Mutex<Option<Psql>>;
@@ -125,9 +125,8 @@ fn a_node_follows_a_switchover_to_a_logical_subscriber() {
     let url = format!("postgres://postgres@{}/postgres", name.address());
     under_load(Guest::at(database, &url, &groups(), &[]), |guest, application| {
         pause(guest);
-        let green = Database::start("");
-        let schema = guest.database.run_tool("pg_dump", &["--schema-only"]);
-        Psql::open(&green.url()).run(&schema).unwrap();
+        // The pause has left the schema as the application created it.
+        let green = Database::start(&format!("{USERS} {MORE_TABLES} TRUNCATE users, {}", TABLES.join(", ")));
         guest.database.sql("CREATE PUBLICATION everything FOR ALL TABLES");
         green.sql(&format!("CREATE SUBSCRIPTION blue CONNECTION '{}' PUBLICATION everything", guest.database.url()));
         green.await_sql("SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel", "t");
