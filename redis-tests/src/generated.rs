@@ -2,7 +2,7 @@
 //!
 //! Every table, view and subquery has the columns `id`, `a`, `b`, `s` and `v`, so that any of them
 //! can stand for any other. The columns have few values, so that joins and keys find rows. Tables
-//! also have `c`, `p` and `n`, whose equalities ignore case or spaces.
+//! also have `c`, `p` and `n`, whose equalities ignore case or spaces, and the array `l`.
 
 mod query;
 
@@ -69,7 +69,7 @@ impl World {
         for number in 0..TABLES {
             let table = format!("{schema}.t{number}");
             sql += &format!(
-                "CREATE TABLE {table} (id int PRIMARY KEY, a int, b bigint, s varchar(9), v int, c citext, p char(2), n text COLLATE caseless)"
+                "CREATE TABLE {table} (id int PRIMARY KEY, a int, b bigint, s varchar(9), v int, c citext, p char(2), n text COLLATE caseless, l int[])"
             );
             let mut tables = vec![table.clone()];
             match self.random.random_range(0..6) {
@@ -155,10 +155,11 @@ impl World {
 
     fn write(&mut self) -> String {
         let (table, id, number) = (self.table(), self.random.random_range(0..6), self.number());
-        match self.random.random_range(0..8) {
+        match self.random.random_range(0..9) {
             0 | 1 => format!("INSERT INTO {table} VALUES {} ON CONFLICT DO NOTHING;", self.row()),
             2 => format!("DELETE FROM {table} WHERE id = {id};"),
             3 => format!("UPDATE {table} SET s = {0}, c = {0}, p = {0}, n = {0} WHERE id = {id};", self.text()),
+            5 => format!("UPDATE {table} SET l = {} WHERE id = {id};", self.array()),
             4 => format!("UPDATE {table} SET v = v + 1 WHERE id = {id};"),
             _ => format!("UPDATE {table} SET {} = {number} WHERE id = {id};", self.pick(&["a", "a", "b", "b", "id"])),
         }
@@ -201,12 +202,17 @@ impl World {
 
     fn row(&mut self) -> String {
         format!(
-            "({}, {}, {}, {3}, 0, {3}, {3}, {3})",
+            "({}, {}, {}, {3}, 0, {3}, {3}, {3}, {4})",
             self.random.random_range(0..6),
             self.number(),
             self.number(),
-            self.text()
+            self.text(),
+            self.array()
         )
+    }
+
+    fn array(&mut self) -> &'static str {
+        self.pick(&["'{0,1}'", "'{1,NULL}'", "'{2}'", "'{{0},{3}}'", "'{}'", "NULL"])
     }
 
     fn number(&mut self) -> &'static str {

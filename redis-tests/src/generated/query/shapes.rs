@@ -4,7 +4,7 @@ use super::{Captures, Writer};
 
 /// In the patterns, `COLUMN` and `OTHER` are columns of integers, `TEXT` is one of texts, and `KEY`
 /// and `SECOND` are captures.
-const OF_INTEGERS: [&str; 15] = [
+const OF_INTEGERS: [&str; 18] = [
     "(KEY = 0 OR COLUMN = KEY)",
     "(KEY = 0 OR COLUMN = KEY) AND (SECOND = 1 OR OTHER = SECOND)",
     "(KEY IS NULL OR COLUMN = KEY)",
@@ -18,6 +18,9 @@ const OF_INTEGERS: [&str; 15] = [
     "CASE WHEN EXISTS (SELECT FROM TABLE y WHERE y.a = OTHER) THEN COLUMN = KEY ELSE KEY = 0 END",
     "COLUMN IN (SELECT u.id FROM (SELECT id, a::int2 FROM TABLE UNION SELECT b, idNUMBER FROM TABLE) u WHERE u.a = KEY)",
     "COLUMN IN (SELECT z.b FROM TABLE y FULL JOIN TABLE z ON y.a = z.a AND z.s = 'x' LEFT JOIN TABLE w ON w.id = z.id WHERE w.a = KEY)",
+    "COLUMN IN (SELECT y.a FROM TABLE y WHERE KEY IS NULL OR y.l @> ARRAY[KEY, SECOND])",
+    "COLUMN IN (SELECT y.id FROM TABLE y WHERE KEY = ANY (y.l) OR y.l && ARRAY[SECOND, y.a])",
+    "COLUMN IN (SELECT y.id FROM TABLE y WHERE y.l <@ ARRAY[KEY, 0] OR KEY = ALL (y.l))",
     "COLUMN = KEY AND SCHEMA.f(OTHER) % 2 = 1",
     "COLUMN = SCHEMA.f(KEY) % 3",
 ];
@@ -35,19 +38,24 @@ const OF_TEXTS: [&str; 10] = [
     "COLUMN IN (SELECT u.id FROM (SELECT id, s::text AS t FROM TABLE UNION ALL SELECT b, LOOSE FROM TABLE) u WHERE u.t = $1::text)",
 ];
 
-const OF_LISTS: [&str; 6] = [
+const OF_LISTS: [&str; 8] = [
     "COLUMN = ANY (string_to_array($1::text, '.')::int[])",
     "COLUMN = ANY (string_to_array($1::text, '.')::bigint[])",
     "COLUMN::text = ANY (string_to_array($1::text, '.'))",
     "COLUMN IN (SELECT unnest(string_to_array($1::text, '.')::int[]))",
+    "COLUMN IN (SELECT y.id FROM TABLE y WHERE y.l && string_to_array($1::text, '.')::int[])",
+    "ARRAY[COLUMN::int] <@ string_to_array($1::text, '.')::int[]",
     "COLUMN <> ALL (string_to_array($1::text, '.')::int[])",
     "($1::text = '0' OR COLUMN = ANY (string_to_array($1::text, '.')::int[]))",
 ];
 
-const CONSTANT: [&str; 12] = [
+const CONSTANT: [&str; 15] = [
     "COLUMN = 1",
     "COLUMN <> 1",
     "COLUMN IN (0, 1, 2)",
+    "COLUMN NOT IN (0, 1)",
+    "COLUMN = ANY ('{2,0}')",
+    "TEXT = ANY ('{Y,x,y}')",
     "COLUMN IS NULL",
     "COLUMN IS NOT NULL",
     "TEXT IN ('x', 'y', 'Y')",

@@ -17,6 +17,8 @@ const SCHEMA: &str = "
     INSERT INTO posts SELECT n, n, 'p' || n, (enum_range(NULL::state))[n % 2 + 1], n % 2 = 1, CASE n % 2 WHEN 0 THEN now() END, 0
     FROM generate_series(1, 9) n;
     UPDATE posts SET slug = 'p7 ' WHERE id = 7;
+    ALTER TABLE posts ADD tags text[], ADD readers int[];
+    UPDATE posts SET tags = ARRAY['t' || id, 'all', NULL], readers = ARRAY[id, id + 1];
     CREATE FUNCTION score(of_user int) RETURNS bigint STABLE LANGUAGE sql AS 'SELECT sum(v) FROM posts WHERE user_id = of_user;';
     CREATE FUNCTION total() RETURNS bigint STABLE LANGUAGE sql AS 'SELECT sum(v) FROM posts';
     CREATE FUNCTION plus(a int, b bigint DEFAULT total()) RETURNS bigint IMMUTABLE LANGUAGE sql AS 'SELECT a + b';
@@ -31,9 +33,12 @@ const DRAFT: &str = "UPDATE posts SET v = v + 1 WHERE id = 2";
 const RELATED: &str =
     "(SELECT p.v FROM posts p LEFT JOIN users u ON u.id = p.user_id WHERE u.mail = $1 AND u.id IS NOT NULL) q";
 
+const TAGGED: &str =
+    "(SELECT u.v FROM posts p JOIN users u ON u.id = p.user_id WHERE $1 = '-' OR p.tags @> ARRAY[$1]) q";
+
 /// The rows whose `v` a group sums up, its keys, a commit, and the number of keys that this
 /// changes.
-const CASES: [(&str, &str, &str, usize); 31] = [
+const CASES: [(&str, &str, &str, usize); 45] = [
     ("users WHERE $1 = 0 OR id = $1", "0 1 2 3", USER, 2),
     ("users WHERE $1::int IS NULL OR id = $1", "1 2 3", USER, 1),
     ("users WHERE nullif($1, 'all') IS NULL OR id = nullif($1, 'all')::int", "all 1 2 3", USER, 2),
@@ -62,6 +67,20 @@ const CASES: [(&str, &str, &str, usize); 31] = [
     ("posts WHERE state = 'published' AND id > $1", "0", POST, 1),
     ("posts WHERE state = CAST('published'::text AS state) AND user_id = $1", "2", DRAFT, 0),
     ("posts WHERE (is_pinned OR deleted_at IS NULL OR slug IN ('a', 'b')) AND id > $1", "0", DRAFT, 0),
+    ("posts WHERE state = ANY ('{published}') AND id > $1", "0", DRAFT, 0),
+    ("posts WHERE slug = ANY ('{a,p1,longer}') AND id > $1", "0", DRAFT, 0),
+    ("posts WHERE slug = ANY ('{longer,a,p1}') AND id > $1", "0", POST, 1),
+    ("posts WHERE user_id = ANY ('{3,1}') AND id > $1", "0", DRAFT, 0),
+    ("posts WHERE id = ANY ('{3,1}') AND user_id > $1", "0", POST, 1),
+    ("posts WHERE id = ANY ('{NULL,1}') AND user_id > $1", "0", POST, 1),
+    ("posts WHERE slug NOT IN ('p2', 'p3') AND id > $1", "0", DRAFT, 0),
+    ("posts WHERE $1 = '-' OR tags @> ARRAY[$1]", "- all t1 t2 t3", POST, 3),
+    ("posts WHERE $1 = ANY (readers)", "1 2 3 4", POST, 2),
+    ("posts WHERE ARRAY[$1::int, $2::int] <@ readers", "1:2 2:1 2:3 1:3", POST, 2),
+    ("posts WHERE tags && string_to_array($1, ',')", "t1,t2 t2,t3 t4", POST, 1),
+    ("posts WHERE tags @> ARRAY[$1]", "t8 t9 new", "UPDATE posts SET tags = '{new,all}' WHERE id = 8", 2),
+    (TAGGED, "all t1 t2", USER, 2),
+    (TAGGED, "all t1 t2", "INSERT INTO users (id, v) VALUES (10, 0)", 0),
     ("posts WHERE user_id = NULL AND id > $1", "0", POST, 0),
     ("posts WHERE $1::state IS NULL OR state = $1", "published", POST, 1),
     ("posts WHERE $1::known_state IS NULL OR id = $2", "draft:1", POST, 1),

@@ -135,11 +135,18 @@ fn reverse_query(path: &Path, uses: &[Use]) -> (Vec<String>, String) {
         (0, Some(own)) => format!("(changed.c{}::{})", columns.partition_point(|other| other < name), own.cast),
         _ => format!("t{stage}.{}", Name(name)),
     };
-    let bytes = |(stage, (value, _)): (usize, &(Value, Capture))| match value.sql(column(stage, &value.column)) {
-        sql if value.spelling == Spelling::Bytes => format!("{sql}::bytea"),
-        sql => format!("pg_catalog.convert_to({sql}::text, {ENCODING_OF_KEYS})"),
-    };
-    let outputs: Vec<String> = path.captures().into_values().map(bytes).collect();
+    let (mut outputs, mut elements) = (Vec::new(), String::new());
+    for (index, (stage, (value, _))) in path.captures() {
+        let mut source = column(stage, &value.column);
+        if value.is_element() {
+            elements += &format!(" CROSS JOIN LATERAL pg_catalog.unnest({source}) AS e{index}(element)");
+            source = format!("e{index}.element");
+        }
+        outputs.push(match value.sql(source) {
+            sql if value.spelling == Spelling::Bytes => format!("{sql}::bytea"),
+            sql => format!("pg_catalog.convert_to({sql}::text, {ENCODING_OF_KEYS})"),
+        });
+    }
     let arrays: Vec<String> =
         (1..=columns.len()).map(|number| format!("pg_catalog.unnest(${number}::text[])")).collect();
     let names: String = (0..columns.len()).map(|place| format!("c{place}, ")).collect();
@@ -157,7 +164,7 @@ fn reverse_query(path: &Path, uses: &[Use]) -> (Vec<String>, String) {
         let on: Vec<String> = join.on.iter().map(equal).collect();
         sql += &format!(" JOIN {} t{stage} ON {}", quoted(&uses[join.to.usage].table().full_name()), on.join(" AND "));
     }
-    (columns, sql)
+    (columns, sql + &elements)
 }
 
 /// A table's name with quotes, because it may be a keyword.
@@ -191,8 +198,11 @@ fn sentence(group: &GroupConfig, rule: &Invalidation, path: &Path, uses: &[Use])
 }
 
 fn capture_in_words(Refinement { fixed, folds, .. }: &Refinement, path: &Path, index: usize) -> String {
-    let column = path.captures().get(&index).map(|(_, (value, _))| value.sql(Name(&value.column).to_string()));
-    let column = column.map(|sql| sql.replace("pg_catalog.", ""));
+    let words = |value: &Value| match Name(&value.column) {
+        name if value.is_element() => format!("each of {name}"),
+        name => value.sql(name.to_string()).replace("pg_catalog.", ""),
+    };
+    let column = path.captures().get(&index).map(|(_, (value, _))| words(value));
     match (column.as_ref().or(fixed.get(&index)), folds.get(&index)) {
         (None, _) => "*".to_owned(),
         (Some(value), _) if value == NULL => "null".to_owned(),

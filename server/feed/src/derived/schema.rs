@@ -4,7 +4,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use forebay_origin::TableName;
-use forebay_origin::internals::{Catalog, Fold, Query, SessionError, Spelling, USE_OWN_PATH, USE_PATH_OF_LOADS};
+use forebay_origin::internals::{
+    Catalog, Element, Fold, Query, SessionError, Spelling, USE_OWN_PATH, USE_PATH_OF_LOADS,
+};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -25,7 +27,7 @@ pub(super) const COLLATIONS: &str = "
     FROM pg_catalog.pg_collation c, to_jsonb(c) j WHERE NOT collisdeterministic";
 
 /// Postgres' own objects have lower oids.
-const FIRST_OID_OF_USERS: u32 = 16384;
+pub(super) const FIRST_OID_OF_USERS: u32 = 16384;
 
 /// Stable functions of Postgres whose results depend on the time, on the catalog, or on tables that
 /// a text names, by parts of their names. Its other stable functions depend on settings and
@@ -273,6 +275,9 @@ impl Schema {
             Some(17) => Spelling::Bytes,
             Some(19 | 25 | 1043) => Spelling::Printed,
             Some(20 | 21 | 23) => Spelling::Integer,
+            Some(1005 | 1007 | 1016) => Spelling::Array(Element::Integer),
+            Some(1009 | 1015) => Spelling::Array(Element::Text),
+            Some(2951) => Spelling::Array(Element::Uuid),
             Some(1042) => Spelling::Loose(Fold::Spaces),
             Some(1082) => Spelling::Date,
             Some(2950) => Spelling::Uuid,

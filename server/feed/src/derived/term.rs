@@ -53,6 +53,8 @@ pub(super) struct Value {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
+    /// Any element of an array. It is always the only step.
+    Element,
     /// A cast to `text`.
     Print,
     /// An immutable function, by its name in SQL.
@@ -116,11 +118,18 @@ impl Term {
 
     /// Any element of an array.
     pub(super) fn element(self) -> Term {
-        if let Term::List(capture) = self { Term::Capture(capture) } else { Term::Unknown }
+        match (self.spelling().element(), self) {
+            (_, Term::List(capture)) => Term::Capture(capture),
+            (Some(spelling), Term::Column(value)) => value.with(Step::Element, spelling),
+            _ => Term::Unknown,
+        }
     }
 
     /// The term after a cast to an array, whose elements have the spelling `to`.
     pub(super) fn cast_to_list(self, to: Spelling) -> Option<Term> {
+        if matches!(self, Term::Column(_)) {
+            return (self.spelling().element() == Some(to)).then_some(self);
+        }
         let comma = Term::Constant(",".to_owned(), Spelling::Printed);
         // In the text of an array, only numbers and uuids need no quotes.
         let list = if matches!(self, Term::Capture(_)) && to != Spelling::Printed { self.split(&comma)? } else { self };
@@ -257,9 +266,14 @@ impl Value {
         self.steps.iter().all(|step| *step == Step::Print)
     }
 
-    /// The value in SQL, if `column` is its column.
+    pub(super) fn is_element(&self) -> bool {
+        self.steps == [Step::Element]
+    }
+
+    /// The value in SQL, if `column` is its column, or an element of that.
     pub(super) fn sql(&self, column: String) -> String {
         self.steps.iter().fold(column, |sql, step| match step {
+            Step::Element => sql,
             Step::Print => format!("{sql}::text"),
             Step::Call(function) => format!("{function}({sql})"),
         })

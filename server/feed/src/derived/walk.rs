@@ -4,6 +4,7 @@
 //! Every node is visited, also those of unknown kinds. So no table, column or function is missed.
 //! Only known nodes give facts, and a missing fact makes a rule wider.
 
+mod arrays;
 mod calls;
 mod comparisons;
 mod conditions;

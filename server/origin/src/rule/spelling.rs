@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::group::invalidation::Invalidation;
-use crate::rule::fold::Fold;
+use crate::rule::fold::{Element, Fold};
 
 /// How keys spell the values of a column. A feed gets these values as Postgres prints them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub enum Spelling {
     Ambiguous,
     /// A text that equals other texts, such as a `citext`.
     Loose(Fold),
+    /// An array. A reverse query can name keys by its elements.
+    Array(Element),
     /// The feed's values of the column cannot be trusted, not even NULL.
     Unreported,
 }
@@ -42,7 +44,20 @@ impl Spelling {
             "bytea" => Spelling::Bytes,
             "citext" => Spelling::Loose(Fold::Case),
             "bpchar" => Spelling::Loose(Fold::Spaces),
+            "_text" | "_varchar" => Spelling::Array(Element::Text),
+            "_int2" | "_int4" | "_int8" => Spelling::Array(Element::Integer),
+            "_uuid" => Spelling::Array(Element::Uuid),
             _ => Spelling::Ambiguous,
+        }
+    }
+
+    /// The spelling of an array's elements.
+    pub fn element(self) -> Option<Spelling> {
+        match self {
+            Spelling::Array(Element::Text) => Some(Spelling::Printed),
+            Spelling::Array(Element::Integer) => Some(Spelling::Integer),
+            Spelling::Array(Element::Uuid) => Some(Spelling::Uuid),
+            _ => None,
         }
     }
 
@@ -57,12 +72,16 @@ impl Spelling {
 
     /// True if each value has one spelling.
     pub fn is_exact(self) -> bool {
-        !matches!(self, Spelling::Ambiguous | Spelling::Loose(_) | Spelling::Unreported)
+        !matches!(self, Spelling::Ambiguous | Spelling::Loose(_) | Spelling::Array(_) | Spelling::Unreported)
     }
 
     /// True if a rule can name keys by such values.
     pub fn fits(self, rule: &Invalidation) -> bool {
-        self.is_exact() || matches!(self, Spelling::Loose(_)) && rule.accepts_loose_texts()
+        match self {
+            Spelling::Loose(_) => rule.accepts_loose_texts(),
+            Spelling::Array(_) => rule.lookup.is_some(),
+            _ => self.is_exact(),
+        }
     }
 
     pub fn written<'r>(self, printed: &'r [u8]) -> Option<Cow<'r, [u8]>> {
@@ -76,7 +95,7 @@ impl Spelling {
                 _ => None,
             },
             Spelling::Bytes => unhex(printed.strip_prefix(b"\\x")?).map(Cow::Owned),
-            Spelling::Ambiguous | Spelling::Unreported => None,
+            Spelling::Ambiguous | Spelling::Array(_) | Spelling::Unreported => None,
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Turns the comparisons of columns into edges and filters.
 
-use std::collections::BTreeSet;
-
 use forebay_origin::internals::{Accepted, Filter, Spelling};
 
 use super::conditions::IsPossible;
@@ -38,19 +36,30 @@ impl<'t> Walk<'t> {
             ("BOOLEANTEST", _, test @ (IS_TRUE | IS_FALSE)) => {
                 self.require_boolean(condition.get("arg"), test == IS_TRUE, narrowed)
             }
-            ("OPEXPR", [_, _], _) => self.require_operation(condition, narrowed),
+            ("OPEXPR", [_, _], _) => self
+                .require_containment(condition, narrowed)
+                .unwrap_or_else(|| self.require_operation(condition, narrowed)),
             ("SCALARARRAYOPEXPR", [left, array], _) if condition.has("useOr") => {
                 self.require_any(condition, [left, array], narrowed)
             }
+            ("SCALARARRAYOPEXPR", [left, array], _) => self.require_all(condition, [left, array], narrowed),
             ("NULLTEST", ..) if !condition.has("argisrow") => self.require_null_test(condition, narrowed),
             _ => self.require_boolean(condition, true, narrowed),
         }
     }
 
     /// Notes that the operator of `operation` is true for these terms.
-    pub(super) fn compare(&mut self, operation: &Tree, [left, right]: [&Term; 2], narrowed: &Narrowed) -> IsPossible {
+    pub(super) fn compare(&mut self, operation: &Tree, terms: [&Term; 2], narrowed: &Narrowed) -> IsPossible {
         self.note_functions(operation);
-        let operator = Operator::of(operation, self.schema);
+        self.compare_by(Operator::of(operation, self.schema), terms, narrowed)
+    }
+
+    pub(super) fn compare_by(
+        &mut self,
+        operator: Operator,
+        [left, right]: [&Term; 2],
+        narrowed: &Narrowed,
+    ) -> IsPossible {
         for (own, other) in [(left, right), (right, left)] {
             for value in own.values() {
                 match value.fact(operator, other).filter(|_| narrowed.covers(value)) {
@@ -65,28 +74,6 @@ impl<'t> Walk<'t> {
     fn require_operation(&mut self, operation: &'t Tree, narrowed: &Narrowed) -> IsPossible {
         let [left, right] = [0, 1].map(|side| self.operand(&operation.get("args").items()[side]));
         self.compare(operation, [&left, &right], narrowed)
-    }
-
-    /// `a IN (b, c)` and `a = ANY (list)`.
-    fn require_any(&mut self, operation: &'t Tree, [left, array]: [&'t Tree; 2], narrowed: &Narrowed) -> IsPossible {
-        let left = self.operand(left);
-        let is_relabelled = array.kind() == "ARRAYCOERCEEXPR" && array.get("elemexpr").kind() == "RELABELTYPE";
-        let written = if is_relabelled { array.get("arg") } else { array };
-        if written.kind() != "ARRAYEXPR" || written.has("multidims") {
-            let element = self.term(array).element();
-            return self.compare(operation, [&left, &element], narrowed);
-        }
-        let elements: Vec<Term> = written.get("elements").items().iter().map(|it| self.operand(it)).collect();
-        let constant = |term: &Term| term.constant(left.spelling()).cloned();
-        match elements.iter().map(constant).collect::<Option<BTreeSet<String>>>() {
-            Some(texts)
-                if matches!(left, Term::Column(_)) && Operator::of(operation, self.schema) == Operator::Equal =>
-            {
-                self.filter(&left, &Accepted::OneOf(texts), narrowed);
-                true
-            }
-            _ => self.one_of(elements.len(), |walk, at| walk.compare(operation, [&left, &elements[at]], narrowed)),
-        }
     }
 
     fn require_boolean(&mut self, expression: &'t Tree, wanted: bool, narrowed: &Narrowed) -> IsPossible {
@@ -110,7 +97,7 @@ impl<'t> Walk<'t> {
         true
     }
 
-    fn filter(&mut self, term: &Term, accepted: &Accepted, narrowed: &Narrowed) {
+    pub(super) fn filter(&mut self, term: &Term, accepted: &Accepted, narrowed: &Narrowed) {
         for value in term.values().into_iter().filter(|value| value.is_plain() && narrowed.covers(value)) {
             let filter = Filter { column: value.column.clone(), accepted: accepted.clone() };
             self.found.facts.certain.push(Fact::Filter(value.usage, filter));
@@ -118,7 +105,7 @@ impl<'t> Walk<'t> {
     }
 
     /// The term without a COLLATE at its top, because the operation itself names its collation.
-    fn operand(&mut self, tree: &'t Tree) -> Term {
+    pub(super) fn operand(&mut self, tree: &'t Tree) -> Term {
         self.term(if tree.kind() == "COLLATEEXPR" { tree.get("arg") } else { tree })
     }
 
