@@ -48,6 +48,30 @@ fn a_miss_reads_as_few_pages_as_the_application() {
 }
 
 #[test]
+fn no_batch_reads_a_list_or_a_document_again_for_each_row() {
+    let database = Database::start(
+        "CREATE TABLE posts AS SELECT n % 100 AS topic, n AS author, jsonb_build_object('n', n) AS data FROM generate_series(1, 20000) n;
+         CREATE INDEX ON posts (topic); ANALYZE",
+    );
+    for (condition, pattern, key, statements) in [
+        ("author = ANY ($2)", "{[x, y]}", "[N,[N,0]]", 10),
+        ("data @> $2", "{[x, y]}", r#"[N,{"n":N}]"#, 10),
+        ("author = ANY (string_to_array($2, ',')::int[])", "{x}:{y}", "N:N,0", 10),
+        ("data @> $2::text::jsonb", "{x}:{y*}", r#"N:{"n":N}"#, 10),
+        ("author = $2", "{[x, y]}", "[N,N]", 1),
+    ] {
+        let load = format!("SELECT sum(author) FROM posts WHERE topic = $1 AND {condition}");
+        let server = Forebay::with_database(&database, &group("g", &format!("g:{pattern}"), &load, ""), &PATIENT);
+        let numbers = Vec::from_iter((1..=10).map(|n| n.to_string()));
+        let keys = numbers.iter().map(|n| format!("g:{}", key.replace('N', n)));
+        database.reset_statistics();
+        let replies = server.connect().pipeline(&[["MGET".to_owned()].into_iter().chain(keys).collect::<Vec<_>>()]);
+        assert_eq!(replies.unwrap(), [Reply::Array(numbers.iter().map(|n| Reply::bulk(n)).collect())], "{condition}");
+        assert_eq!(database.statement_count("%__forebay_q"), statements, "{condition}");
+    }
+}
+
+#[test]
 fn a_lock_on_another_partition_delays_no_load() {
     let database = Database::start(
         "CREATE TABLE visits (day date PRIMARY KEY, count int) PARTITION BY LIST (day);

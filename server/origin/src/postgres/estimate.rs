@@ -29,6 +29,12 @@ const LARGE_PAGES: u64 = 128;
 /// The joined statement locks every partition, and no load must wait for that.
 const SETTINGS: &str = "SELECT pg_catalog.set_config('lock_timeout', '20', true)";
 
+/// The beginning of the names of the keys' columns in a plan.
+const KEY_COLUMN: &str = "__forebay_k.c";
+
+/// A cast to one of these types takes about as long as a comparison.
+const SIMPLE_TYPES: [&str; 6] = ["text", "bpchar", "integer", "bigint", "numeric", "uuid"];
+
 /// The pages of the table `$2` in the schema `$1`, and its columns with which no index begins.
 const TABLE: &str = "
     SELECT pg_catalog.pg_relation_size(c.oid) / 8192, attname FROM pg_catalog.pg_class c
@@ -57,6 +63,11 @@ struct PlanNode {
     table: String,
     schema: String,
     filter: String,
+    #[serde(rename = "Join Filter")]
+    join_filter: String,
+    #[serde(rename = "Recheck Cond")]
+    recheck: String,
+    output: Vec<String>,
     #[serde(rename = "Parent Relationship")]
     role: String,
     /// Only set at the top.
@@ -128,7 +139,7 @@ impl PostgresSession {
 
 /// The least number of keys for which the joined statement is as good as single ones.
 fn least_joined(joined: &PlanNode, single: &PlanNode) -> Option<usize> {
-    if joined.may_mix_keys() {
+    if joined.may_mix_keys() || joined.all().any(PlanNode::repeats_work) {
         return None;
     }
     let keys = joined.cost / (TOLERANCE * single.cost);
@@ -155,6 +166,14 @@ impl PlanNode {
         self.has_hashed_subquery || self.all().filter(of_table).any(has_subquery)
     }
 
+    /// True if the node computes something from a key for each row. In a key's own statement, the planner
+    /// does that once, and turns a long list into a hash table. Its estimates show neither.
+    fn repeats_work(&self) -> bool {
+        let conditions = [&self.filter, &self.join_filter, &self.recheck];
+        conditions.into_iter().flat_map(|it| KeyUse::all_in(it)).any(|usage| usage.is_argument() || usage.is_parsed())
+            || self.output.iter().flat_map(|it| KeyUse::all_in(it)).any(|usage| usage.is_parsed())
+    }
+
     fn all(&self) -> impl Iterator<Item = &PlanNode> {
         let mut next = vec![self];
         std::iter::from_fn(move || next.pop().inspect(|node| next.extend(&node.plans)))
@@ -167,5 +186,39 @@ impl PlanNode {
 
     fn sequential_scans(&self) -> impl Iterator<Item = &PlanNode> {
         self.scans().filter(|node| node.kind == "Seq Scan")
+    }
+}
+
+/// The text around a column of the keys, in an expression of a plan.
+struct KeyUse<'e> {
+    before: &'e str,
+    after: &'e str,
+}
+
+impl KeyUse<'_> {
+    fn all_in(expression: &str) -> impl Iterator<Item = KeyUse<'_>> {
+        expression.match_indices(KEY_COLUMN).map(|(at, name)| KeyUse {
+            before: &expression[..at],
+            after: expression[at + name.len()..].trim_start_matches(|sign: char| sign.is_ascii_digit()),
+        })
+    }
+
+    /// True for the argument of a function, `ANY` or `ALL`.
+    fn is_argument(&self) -> bool {
+        let before = self.before.trim_end_matches('(');
+        let follows_name = before.ends_with(|sign: char| sign.is_alphanumeric() || sign == '_' || sign == '"');
+        follows_name || [", ", "ANY ", "ALL "].iter().any(|end| before.ends_with(end))
+    }
+
+    /// True if it is cast to a type that takes long to read, such as an array or `jsonb`.
+    fn is_parsed(&self) -> bool {
+        let mut rest = self.after;
+        while let Some(cast) = rest.strip_prefix(")::") {
+            match SIMPLE_TYPES.iter().find_map(|name| cast.strip_prefix(name)) {
+                Some(after) if !after.starts_with('[') => rest = after,
+                _ => return true,
+            }
+        }
+        false
     }
 }
