@@ -80,6 +80,9 @@ pub fn examine(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'sta
 
 /// Checks groups with the databases of a running origin, without serving them.
 pub fn check_groups(origin: &Origin, groups: Vec<GroupConfig>) -> BoxFuture<'static, CheckReport> {
+    if groups.is_empty() {
+        return std::future::ready(CheckReport::default()).boxed();
+    }
     prepare(OriginConfig { replica_identity: origin.replica_identity(), ..origin.config().clone() }, groups)
 }
 

@@ -10,12 +10,14 @@
 #![forbid(unsafe_code)]
 
 mod check;
+mod findings;
 mod tables;
 mod warnings;
 mod workload;
 
 pub use check::feed_origin::identify;
 pub use check::{CheckReport, check, check_groups, examine};
+pub use findings::Findings;
 pub use tables::{
     Following, SelectionError, ServedTables, TableSelection, TablesError, TablesWatch, UNFOLLOWED_TTL, serve_tables,
 };

@@ -9,6 +9,7 @@ use forebay_tasks::Tasks;
 use tokio::sync::watch;
 
 use crate::check::{self, feed_origin};
+use crate::findings::Findings;
 
 /// The pause before a node tries the review again, while the primary cannot be reached.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -38,8 +39,10 @@ impl Warnings {
 
 /// Logs the new findings for the first groups, and for each later version of them. `found` gets all.
 async fn warn(config: OriginConfig, mut watch: GroupsWatch, found: watch::Sender<Vec<Fault>>) {
+    let mut findings = Findings::default();
     loop {
-        let groups = Arc::clone(&watch.borrow_and_update());
+        let all = Arc::clone(&watch.borrow_and_update());
+        let groups = findings.due(&all);
         let is_wanted = |group: &GroupConfig| group.change_feed().is_some() || group.is_secured;
         let Ok(ReviewFindings { other_spellings, warnings }) = review(&config.url, &groups, is_wanted).await else {
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -49,7 +52,8 @@ async fn warn(config: OriginConfig, mut watch: GroupsWatch, found: watch::Sender
         for fault in faults.iter().filter(|fault| !found.borrow().contains(fault)) {
             tracing::warn!("{}", fault.as_log_line());
         }
-        found.send_replace(faults);
+        findings.record(groups, faults);
+        found.send_replace(findings.all());
         if watch.changed().await.is_err() {
             return;
         }

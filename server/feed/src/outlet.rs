@@ -1,6 +1,7 @@
 //! The functions that the tasks of all feeds share. They send events, pause between attempts,
 //! connect to the database, and report the feed's status.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -368,7 +369,8 @@ impl Outlet {
     pub(super) fn note_coverage(&self, groups: &[GroupConfig], feed: Feed, survey: &Survey) {
         let own = groups.iter().filter(|group| group.change_feed() == Some(feed));
         let excluded = own.filter(|group| !survey.covered.contains_key(&group.name));
-        let broken = excluded.clone().filter(|group| survey.faults.iter().any(|fault| group.has_fault(fault)));
+        let faulty = BTreeSet::from_iter(survey.faults.iter().filter_map(Fault::group));
+        let broken = excluded.clone().filter(|group| faulty.contains(&*group.name));
         let name = |group: &GroupConfig| group.name.clone();
         let names = (excluded.map(name).collect(), broken.map(name).collect());
         self.health.update(|status| (status.excluded, status.broken) = names);

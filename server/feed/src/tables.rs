@@ -248,6 +248,14 @@ impl Survey {
         survey
     }
 
+    /// Adds advice unless its group has it already. The advice of the present group comes last.
+    fn advise(&mut self, advice: Option<Fault>) {
+        let is_known =
+            |new: &Fault| self.advice.iter().rev().take_while(|it| it.group() == new.group()).any(|it| it == new);
+        let new = advice.filter(|it| !is_known(it));
+        self.advice.extend(new);
+    }
+
     fn check_table(&mut self, group: &GroupConfig, named: &Invalidation, table: Option<&Found>, feed: Feed) {
         let fault = |problem: String, hint: String| group.fault("invalidated_by", problem, hint);
         let Some(table) = table else {
@@ -267,7 +275,7 @@ impl Survey {
         }
         let advice =
             table.advice_on_upgrades().filter(|_| feed == Feed::Wal).map(|(problem, hint)| fault(problem, hint));
-        self.advice.extend(advice.filter(|it| !self.advice.contains(it)));
+        self.advise(advice);
         let is_named = |child: &&TableName| group.invalidated_by.iter().any(|named| named.table.may_be(child));
         for child in table.children.iter().filter(|child| !group.is_auto && !is_named(child)) {
             let problem = format!("queries of `{}` also return rows of `{child}`, which inherits from it", named.table);
@@ -285,8 +293,7 @@ impl Survey {
                 true => table.advice(column, named, feed),
                 false => table.advice_on_relevant(column, feed).filter(|_| !group.is_auto),
             };
-            let advice = advice.map(|(problem, hint)| fault(problem, hint)).filter(|it| !self.advice.contains(it));
-            self.advice.extend(advice);
+            self.advise(advice.map(|(problem, hint)| fault(problem, hint)));
         }
         if !named.relevant.is_empty() && feed == Feed::Wal && !table.is_full && !group.is_auto {
             let (problem, hint) = table.advice_on_rows();

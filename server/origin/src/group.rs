@@ -183,7 +183,7 @@ impl WriteStrategy {
 }
 
 /// One `[[group]]` of a configuration.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct GroupConfig {
     /// The name, unique among the groups.
     pub name: String,
@@ -288,10 +288,7 @@ impl GroupConfig {
 
     /// True if both load the same values for the same keys.
     pub fn is_defined_as(&self, other: &GroupConfig) -> bool {
-        self.key.to_string() == other.key.to_string()
-            && self.load == other.load
-            && self.load_many == other.load_many
-            && self.as_ == other.as_
+        self.key == other.key && self.load == other.load && self.load_many == other.load_many && self.as_ == other.as_
     }
 
     /// A hash of the definition. It marks the entries that the group has loaded, and is the same on
@@ -312,7 +309,7 @@ impl GroupConfig {
 
     /// True if the fault is about one of this group's settings.
     pub fn has_fault(&self, fault: &Fault) -> bool {
-        fault.place.starts_with(&format!("group \"{}\".", self.name))
+        fault.group() == Some(&self.name)
     }
 
     /// A fault of this group's `setting`, with its place if the group comes from a file.
@@ -336,6 +333,20 @@ pub struct Places {
     pub(crate) file: String,
     pub(crate) table: (usize, usize),
     pub(crate) settings: Vec<(&'static str, (usize, usize))>,
+}
+
+/// A group stays the same when it moves within its file.
+impl PartialEq for Places {
+    fn eq(&self, _: &Places) -> bool {
+        true
+    }
+}
+
+impl Fault {
+    /// The name of the group, if the fault is about one of its settings.
+    pub fn group(&self) -> Option<&str> {
+        Some(self.place.strip_prefix("group \"")?.rsplit_once("\".")?.0)
+    }
 }
 
 impl Places {

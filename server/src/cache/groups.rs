@@ -67,9 +67,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use arc_swap::ArcSwap;
 use forebay_advisor::TableSelection;
-use forebay_origin::{Fault, GroupConfig, Groups, KeyKind, Rules};
+use forebay_origin::{Fault, GroupConfig, Groups, KeyKind, PatternIndex, Rules};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio::task::JoinError;
 
 use invalidated::InvalidatedGroups;
 use saved_tables::SavedTables;
@@ -131,8 +132,10 @@ pub(crate) struct Sources {
 
 impl Sources {
     pub(crate) fn groups(&self) -> Vec<GroupConfig> {
+        let names = BTreeSet::from_iter(self.own.iter().map(|own| &own.name));
+        let patterns = PatternIndex::new(self.own.iter().map(|own| &own.key));
         let is_replaced =
-            |table: &&GroupConfig| self.own.iter().any(|own| own.name == table.name || own.key.covers(&table.key));
+            |table: &&GroupConfig| names.contains(&table.name) || patterns.first_covering(&table.key).is_some();
         let tables = self.tables.iter().filter(|table| !is_replaced(table) && !self.held.contains_key(&table.name));
         self.own.iter().chain(tables).take(forebay_origin::MAX_GROUPS).cloned().collect()
     }
@@ -207,8 +210,17 @@ impl Agreement {
 impl AgreedGroups {
     /// The fault of a group, if it has one.
     pub fn fault_of(&self, group: &str) -> Option<String> {
-        let place = format!("group \"{group}\".");
-        self.faults.iter().find(|fault| fault.place.starts_with(&place)).map(one_line)
+        self.faults.iter().find(|fault| fault.group() == Some(group)).map(one_line)
+    }
+}
+
+/// Runs work whose time grows with the number of groups. It would delay the other tasks of its runtime.
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match forebay_platform::spawn_blocking(work).await.map_err(JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime shuts down.
+        Err(Err(_)) => std::future::pending().await,
     }
 }
 

@@ -1,7 +1,12 @@
 //! Each service replaces only its own groups, can roll them back, and cannot break another service.
 
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+use forebay_redis_tests::checker::psql::Psql;
+use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::Forebay;
+use forebay_redis_tests::server::{Forebay, forebay_command};
 
 use super::{Store, group};
 use crate::postgres::feeds::sync::SYNC;
@@ -30,6 +35,52 @@ fn apply(node: &Forebay, text: &str, flags: &str) -> Result<String, String> {
 fn values(node: &Forebay, names: &str) -> String {
     let replies = node.connect().run_all(names.split(' ').map(|name| format!("GET {name}:1")));
     replies.iter().map(|reply| if reply.is_nil() { "-".to_owned() } else { reply.words() }).collect()
+}
+
+#[test]
+fn one_more_group_needs_no_statement_about_the_others() {
+    let mut store = Store::on(
+        &format!("{SCHEMA}; CREATE TABLE u AS TABLE t; ALTER TABLE u ADD PRIMARY KEY (id)"),
+        &groups("own=a"),
+        &[],
+    );
+    let others = groups(&(0..20).map(|number| format!("g{number}=a ")).collect::<String>());
+    // The warning about the last group shows that the node has checked them all.
+    apply(&store.server, &(others.clone() + &groups("broken=missing")), "--unchecked").expect("nothing is checked");
+    assert!(eventually(Store::TIMEOUT, || store.server.process().output().contains("cannot be loaded here")));
+    store.server.apply_groups(&others);
+    store.commit("SELECT");
+
+    let mut locker = Psql::open(&store.database.url());
+    locker.run("BEGIN; LOCK t").expect("the database answers");
+    let printed = apply(&store.server, &(others + &groups("new=b").replace("FROM t", "FROM u")), "");
+    assert!(printed.as_ref().is_ok_and(|it| it.contains("20 of them unchanged")), "{printed:?}");
+    store.commit("UPDATE u SET b = 'c'");
+    assert_eq!(values(&store.server, "new"), "c");
+}
+
+#[test]
+fn apply_succeeds_although_its_connection_breaks() {
+    let mut store = Store::on(SCHEMA, &groups("own=a"), &[]);
+    let (file, mut locker) = (tempfile::NamedTempFile::new().expect("a file"), Psql::open(&store.database.url()));
+    std::fs::write(&file, groups("new=b")).expect("the file is written");
+    locker.run("BEGIN; LOCK t").expect("the database answers");
+    let node = loopback(store.server.ports().peer).to_string();
+    let mut command = forebay_command();
+    command.args(["groups", "apply", "--node", &node]).arg(file.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut applying = command.spawn().expect("the binary can be run");
+    let mut progress = BufReader::new(applying.stderr.take().expect("a pipe")).lines();
+    assert!(progress.next().is_some_and(|line| line.expect("text").contains("checking the groups")));
+    store.server.process().pause();
+    progress.next();
+    drop(locker);
+    store.server.process().resume();
+    let output = applying.wait_with_output().expect("it ends");
+    assert!(
+        output.status.success() && String::from_utf8_lossy(&output.stdout).contains("connection broke"),
+        "{output:?}"
+    );
+    assert_eq!(values(&store.server, "own new"), "-b");
 }
 
 #[test]

@@ -8,16 +8,19 @@ use crate::config::fault::Fault;
 pub type Span = Range<usize>;
 
 /// A text and the name of its file. Turns byte offsets into lines and columns.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Lines<'t> {
     text: &'t str,
     file: &'t str,
+    /// The offset of each line, because a groups file asks for the place of every setting.
+    starts: Vec<usize>,
 }
 
 impl<'t> Lines<'t> {
     /// `file` is the file name that faults show.
     pub fn new(text: &'t str, file: &'t str) -> Self {
-        Lines { text, file }
+        let starts = [0].into_iter().chain(text.match_indices('\n').map(|(newline, _)| newline + 1)).collect();
+        Lines { text, file, starts }
     }
 
     /// The name of the file.
@@ -28,8 +31,8 @@ impl<'t> Lines<'t> {
     /// Line and column of a byte offset. Both count from 1, and the column counts characters.
     pub fn place_of(&self, offset: usize) -> (usize, usize) {
         let before = self.text.get(..offset).unwrap_or(self.text);
-        let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-        (before.matches('\n').count() + 1, before[line_start..].chars().count() + 1)
+        let line = self.starts.partition_point(|start| *start <= before.len());
+        (line, before[self.starts[line - 1]..].chars().count() + 1)
     }
 
     /// Returns a fault that shows the line and the column at which the range `at` starts. `place`

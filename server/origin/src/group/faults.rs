@@ -1,15 +1,17 @@
 //! Checks groups without the databases.
 
+use std::collections::HashSet;
+
 use crate::config::OriginConfig;
 use crate::config::fault::Fault;
+use crate::group::pattern::PatternIndex;
 use crate::group::text::quoted;
 use crate::group::{Feed, GroupConfig, MAX_GROUPS, Reads, Shape, WriteStrategy};
 use crate::sql::placeholder::Query;
 
 /// The faults of groups that can be found without the databases.
 pub(crate) fn faults_of(config: &OriginConfig, groups: &[GroupConfig]) -> Vec<Fault> {
-    let mut faults = Vec::new();
-    fault_group_set(groups, &mut faults);
+    let mut faults = conflicts_among(groups);
     for group in groups {
         fault_statements(group, &mut faults);
         fault_load_many(group, &mut faults);
@@ -53,17 +55,18 @@ pub(crate) fn fault_array_key(group: &GroupConfig, faults: &mut Vec<Fault>) {
     }
 }
 
-/// Finds conflicts between groups.
-pub(crate) fn fault_group_set(groups: &[GroupConfig], faults: &mut Vec<Fault>) {
+/// The faults of groups that have the name or the keys of an earlier one.
+pub fn conflicts_among(groups: &[GroupConfig]) -> Vec<Fault> {
+    let (mut faults, mut names) = (Vec::new(), HashSet::new());
+    let patterns = PatternIndex::new(groups.iter().map(|group| &group.key));
     if let Some(group) = groups.get(MAX_GROUPS) {
         faults.push(group.fault("name", format!("there are more than {MAX_GROUPS} groups"), "combine some of them"));
     }
     for (index, group) in groups.iter().enumerate() {
-        let earlier = &groups[..index];
-        if earlier.iter().any(|other| other.name == group.name) {
+        if !names.insert(&group.name) {
             faults.push(group.fault("name", "another group has the same name", "give each group its own name"));
         }
-        if let Some(other) = earlier.iter().find(|other| other.key.covers(&group.key)) {
+        if let Some(other) = patterns.first_covering(&group.key).and_then(|first| groups[..index].get(first)) {
             faults.push(group.fault(
                 "key",
                 format!(
@@ -74,6 +77,7 @@ pub(crate) fn fault_group_set(groups: &[GroupConfig], faults: &mut Vec<Fault>) {
             ));
         }
     }
+    faults
 }
 
 /// Checks a group's statements without the database.

@@ -9,7 +9,7 @@ use crate::config::fault::{Fault, nearest};
 use crate::config::lines::{Lines, Span};
 use crate::config::look_alike::LookAlike;
 use crate::group::GroupConfig;
-use crate::group::faults::fault_group_set;
+use crate::group::faults::conflicts_among;
 use crate::sql::placeholder::look_alike_in_sql;
 use reader::{GroupReader, SETTINGS};
 
@@ -92,7 +92,7 @@ fn read_groups_for(text: &str, file: &str, abilities: Abilities) -> Result<Group
         .into_iter()
         .filter_map(|(span, table)| GroupReader::new(table, span, &lines, &mut faults).read(abilities))
         .collect();
-    fault_group_set(&groups, &mut faults);
+    faults.extend(conflicts_among(&groups));
     faults.sort_by_key(|fault| (fault.line, fault.column));
     if !faults.is_empty() {
         return Err(faults);

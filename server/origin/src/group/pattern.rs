@@ -16,12 +16,14 @@
 //! example, `a{x}bb` does not match `acbbb`: `x` ends at the first `bb`, and a `b` remains.
 
 mod array;
+mod index;
 mod misfit;
 mod overlap;
 mod parse;
 
 pub(crate) use array::Argument;
 pub use array::NULL;
+pub use index::PatternIndex;
 pub use misfit::Misfit;
 pub use parse::PatternError;
 

@@ -35,6 +35,9 @@ pub struct Groups {
     dispatch: Dispatch,
     served: Vec<Arc<Served>>,
     by_id: HashMap<GroupId, usize>,
+    by_name: HashMap<String, usize>,
+    has_write_behind: bool,
+    tables_without_feed: Vec<String>,
     /// For each feed, the place of the first group that uses it.
     feed_users: [Option<usize>; 3],
 }
@@ -166,8 +169,13 @@ impl Groups {
     pub(crate) fn new(version: u64, served: Vec<Arc<Served>>) -> Self {
         let patterns = served.iter().map(|served| (served.id, served.rules.group.key.clone()));
         let user_of = |feed| served.iter().position(|served| served.rules.group.change_feed() == Some(feed));
+        let groups = || served.iter().map(|served| &*served.rules.group);
+        let without_feed = groups().filter(|group| group.is_of_table && group.change_feed().is_none());
         Groups {
             version,
+            by_name: groups().enumerate().map(|(place, group)| (group.name.clone(), place)).collect(),
+            has_write_behind: groups().any(|group| group.write == WriteStrategy::Behind),
+            tables_without_feed: without_feed.map(|group| group.name.clone()).collect(),
             feed_users: [Feed::Wal, Feed::Notify, Feed::Kafka].map(user_of),
             dispatch: Dispatch::new(patterns),
             by_id: served.iter().enumerate().map(|(place, served)| (served.id, place)).collect(),
@@ -235,7 +243,17 @@ impl Groups {
 
     /// The rules of the group with this name, if nodes keep its [roster](crate::roster).
     pub fn with_roster(&self, name: &[u8]) -> Option<&Rules> {
-        self.rules().find(|rules| rules.keying().is_some_and(|it| it.has_roster) && rules.group.name.as_bytes() == name)
+        self.rules_named(str::from_utf8(name).ok()?).filter(|rules| rules.keying().is_some_and(|it| it.has_roster))
+    }
+
+    /// The rules of the group with this name.
+    pub fn rules_named(&self, name: &str) -> Option<&Rules> {
+        self.named(name).map(|served| &served.rules)
+    }
+
+    /// The names of the groups of `--tables` that no feed can follow.
+    pub fn tables_without_feed(&self) -> &[String] {
+        &self.tables_without_feed
     }
 
     /// All groups in their order.
@@ -273,7 +291,7 @@ impl Groups {
 
     /// True if any group has `write = "behind"`.
     pub fn has_write_behind(&self) -> bool {
-        self.iter().any(|group| group.write == WriteStrategy::Behind)
+        self.has_write_behind
     }
 
     pub(crate) fn all(&self) -> &[Arc<Served>] {
@@ -292,12 +310,10 @@ impl Groups {
 
     /// The current group with the same name and definition. Its plan, queues and id can be kept.
     pub(crate) fn unchanged(&self, group: &GroupConfig) -> Option<&Arc<Served>> {
-        self.served
-            .iter()
-            .find(|served| served.rules.group.name == group.name && served.rules.group.is_defined_as(group))
+        self.named(&group.name).filter(|served| served.rules.group.is_defined_as(group))
     }
 
     pub(crate) fn named(&self, name: &str) -> Option<&Arc<Served>> {
-        self.served.iter().find(|served| served.rules.group.name == name)
+        self.by_name.get(name).map(|place| &self.served[*place])
     }
 }

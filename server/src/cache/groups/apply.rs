@@ -1,20 +1,21 @@
 //! Serves `forebay groups apply` and `forebay groups rollback`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_advisor::CheckReport;
+use forebay_cluster::Release;
 use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, GroupsError};
 use forebay_cluster::membership::{Membership, ProposeError};
 use forebay_cluster::state::{Applied, ClusterState, Refusal, StateChange};
-use forebay_origin::{Fault, GroupConfig, MAX_GROUPS, parse_groups, script_of};
+use forebay_origin::{Fault, GroupConfig, MAX_GROUPS, conflicts_among, parse_groups, script_of};
 use tracing::info;
 
 use super::history::History;
 use super::service::{GroupsService, refused};
 use super::sets::{GroupSets, sets_in};
-use super::{MAX_TEXT, file, level};
+use super::{MAX_TEXT, compute, file, level};
 
 /// The longest time that `apply` waits until this node uses the groups that the cluster has agreed
 /// on.
@@ -30,20 +31,13 @@ impl GroupsService {
             return Err(refused("this node is not a member of a cluster yet", "wait until its /ready answers 200"));
         };
         let state = Arc::clone(&member.membership.state().borrow());
-        let own = match wanted.restores {
-            None => GroupSets { groups: read(&wanted)?, ..GroupSets::default() },
-            Some(version) => restored(&state, version, &wanted)?,
-        };
-        let mut to_check = own.groups.clone();
-        if wanted.restores.is_some() {
-            // A broken group that stays must not prevent a rollback.
-            let AppliedGroups { added, changed, .. } = differences(&self.present(), &to_check);
-            to_check.retain(|group| added.contains(&group.name) || changed.contains(&group.name));
-        }
+        let wanted = Arc::new(wanted);
+        let reading = (Arc::clone(&state), Arc::clone(&wanted));
+        let own = Arc::new(compute(move || wanted_groups(&reading.0, &reading.1)).await?);
         let notes = if wanted.unchecked {
             vec!["the databases have not checked the groups".to_owned()]
         } else {
-            self.ask_databases(&to_check).await?
+            self.ask_databases(self.to_check(&own.groups, &wanted)).await?
         };
         for _ in 0..if wanted.set.is_some() { ATTEMPTS } else { 1 } {
             // A rollback of all groups must not undo a change that has arrived during the check.
@@ -60,32 +54,32 @@ impl GroupsService {
         Err(refused("other groups were applied meanwhile", "look at the present groups, and apply yours again"))
     }
 
+    /// The groups that differ from the present ones. Those with a known problem count, too, except in a
+    /// rollback, which a broken group that stays must not prevent.
+    fn to_check(&self, groups: &[GroupConfig], wanted: &ApplyGroups) -> Vec<GroupConfig> {
+        let (present, agreed) = (self.cache.origin.as_ref().map(|origin| origin.groups()), self.cache.groups.agreed());
+        let faulty = BTreeSet::from_iter(agreed.faults.iter().filter_map(Fault::group));
+        let needs_check = |group: &&GroupConfig| match present.as_ref().and_then(|it| it.rules_named(&group.name)) {
+            Some(rules) if *rules.group == **group => {
+                wanted.restores.is_none() && (rules.unfollowed_ttl.is_some() || faulty.contains(&*group.name))
+            }
+            _ => true,
+        };
+        groups.iter().filter(needs_check).cloned().collect()
+    }
+
     /// `None` if other groups were applied meanwhile.
     async fn attempt(
         &self,
         membership: &Membership,
         state: Arc<ClusterState>,
-        own: &GroupSets,
-        wanted: &ApplyGroups,
+        own: &Arc<GroupSets>,
+        wanted: &Arc<ApplyGroups>,
     ) -> Result<Option<AppliedGroups>, GroupsError> {
-        let (tables, configured): (Vec<_>, Vec<_>) = self.present().into_iter().partition(|group| group.is_of_table);
-        let before = match state.groups().map(|agreed| &*agreed.text).or(file::shared(&state).map(|(_, text)| text)) {
-            Some(text) => GroupSets::parse(text)
-                .or_else(|all| if wanted.set.is_none() { Ok(GroupSets::default()) } else { Err(faults(all)) })?,
-            None => GroupSets { groups: configured, ..GroupSets::default() },
-        };
-        let after = match &wanted.set {
-            Some(set) => merged(&before, set, own, wanted.restores.is_some())?,
-            None => own.clone(),
-        };
-        let served = [tables, before.groups.clone()].concat();
-        refuse_equal_fingerprints(&served, &after.groups)?;
-        let (needed, former) = (level::needed(&state, &after)?, version_of(&state).unwrap_or_default());
-        let mut applied = AppliedGroups {
-            version: former,
-            notes: notes_on_sets(&before, &after),
-            ..differences(&served, &after.groups)
-        };
+        let (planning, former) = ((self.present(), Arc::clone(own), Arc::clone(wanted)), version_of(&state));
+        let Change { before, after, text, needed, mut applied } =
+            compute(move || Change::plan(&state, planning.0, &planning.1, &planning.2)).await?;
+        let former = former.unwrap_or_default();
         if wanted.is_dry_run {
             return Ok(Some(applied));
         }
@@ -93,7 +87,6 @@ impl GroupsService {
             level::raise(membership, needed).await?;
         }
         // The leader decides whether anything differs, because the state of this node may be old.
-        let text = after.to_text();
         match membership
             .propose(StateChange::SetGroups { text: text.clone(), over: Some(former) })
             .await
@@ -101,7 +94,7 @@ impl GroupsService {
         {
             Applied::Done { .. } | Applied::Joined { .. } => {
                 applied.version += 1;
-                applied.notes.extend(self.record(membership, former, [&before, &after], wanted).await);
+                applied.notes.extend(self.record(membership, former, [before, after], wanted).await);
             }
             Applied::Unchanged => applied.version = version_here(membership, &text).await.unwrap_or(former),
             Applied::Refused(Refusal::OtherGroups(version)) => {
@@ -120,19 +113,28 @@ impl GroupsService {
         &self,
         membership: &Membership,
         former: u64,
-        [before, after]: [&GroupSets; 2],
+        [before, after]: [GroupSets; 2],
         wanted: &ApplyGroups,
     ) -> Option<String> {
         let mut states = membership.state();
         let state = Arc::clone(&states.borrow());
-        let mut history = History::of(&state);
-        if !history.versions.contains_key(&former) {
-            history.add(former, before, if former == 0 { "the nodes' configuration" } else { "" }.to_owned(), None);
-        }
         let source = wanted.restores.map_or_else(|| wanted.file.clone(), |version| format!("rollback to {version}"));
         let source = wanted.set.iter().fold(source, |source, set| format!("{source}, set {set}"));
-        history.add(former + 1, after, source, Some(self.cache.core.clock.unix().as_secs()));
-        let Ok(Applied::Done { epoch }) = membership.propose(history.into_change()).await else {
+        let now = self.cache.core.clock.unix().as_secs();
+        let change = compute(move || {
+            let mut history = History::of(&state);
+            if !history.versions.contains_key(&former) {
+                history.add(
+                    former,
+                    &before,
+                    if former == 0 { "the nodes' configuration" } else { "" }.to_owned(),
+                    None,
+                );
+            }
+            history.add(former + 1, &after, source, Some(now));
+            history.into_change()
+        });
+        let Ok(Applied::Done { epoch }) = membership.propose(change.await).await else {
             return Some("`forebay groups history` may lack the time and the file of this version".to_owned());
         };
         let _late = tokio::time::timeout(USED_TIMEOUT, states.wait_for(|state| state.epoch() >= epoch)).await.map(drop);
@@ -143,13 +145,13 @@ impl GroupsService {
     /// When a database finds a fault in the groups, or the primary cannot be reached. Returns a
     /// note for each read replica that cannot be reached, and one with the SQL that the groups
     /// lack.
-    async fn ask_databases(&self, groups: &[GroupConfig]) -> Result<Vec<String>, GroupsError> {
+    async fn ask_databases(&self, groups: Vec<GroupConfig>) -> Result<Vec<String>, GroupsError> {
         let Some(origin) = &self.cache.origin else {
             let hint = "apply them through a node that has one, or pass --unchecked";
             return Err(refused("this node has no origin where the groups' SQL could be prepared", hint));
         };
         let CheckReport { faults, primary_unreachable, replicas_unreachable, advice, .. } =
-            forebay_advisor::check_groups(origin, groups.to_vec()).await;
+            forebay_advisor::check_groups(origin, groups).await;
         if !faults.is_empty() {
             return Err(GroupsError::Faults(faults.iter().map(ToString::to_string).collect()));
         }
@@ -179,6 +181,59 @@ impl GroupsService {
     }
 }
 
+/// The step from one version of the groups to the next.
+struct Change {
+    before: GroupSets,
+    after: GroupSets,
+    /// The text of `after`.
+    text: String,
+    /// The feature level that it needs, if the cluster lacks that.
+    needed: Option<Release>,
+    applied: AppliedGroups,
+}
+
+impl Change {
+    /// `present` are the groups that the node uses, and `own` are those of the request.
+    fn plan(
+        state: &ClusterState,
+        present: Vec<GroupConfig>,
+        own: &GroupSets,
+        wanted: &ApplyGroups,
+    ) -> Result<Change, GroupsError> {
+        let (tables, configured): (Vec<_>, Vec<_>) = present.into_iter().partition(|group| group.is_of_table);
+        let before = match state.groups().map(|agreed| &*agreed.text).or(file::shared(state).map(|(_, text)| text)) {
+            Some(text) => GroupSets::parse(text)
+                .or_else(|all| if wanted.set.is_none() { Ok(GroupSets::default()) } else { Err(faults(all)) })?,
+            None => GroupSets { groups: configured, ..GroupSets::default() },
+        };
+        let after = match &wanted.set {
+            Some(set) => merged(&before, set, own, wanted.restores.is_some())?,
+            None => own.clone(),
+        };
+        let text = after.to_text();
+        if wanted.set.is_some() && text.len() > MAX_TEXT {
+            let problem = format!("all sets together would have {} bytes, and the limit is {MAX_TEXT}", text.len());
+            return Err(refused(&problem, "remove the sets that no service uses"));
+        }
+        let served = [tables, before.groups.clone()].concat();
+        refuse_equal_fingerprints(&served, &after.groups)?;
+        let applied = AppliedGroups {
+            version: version_of(state).unwrap_or_default(),
+            notes: notes_on_sets(&before, &after),
+            ..differences(&served, &after.groups)
+        };
+        Ok(Change { needed: level::needed(state, &after)?, before, after, text, applied })
+    }
+}
+
+/// The groups of the file, or of the version that a rollback restores.
+fn wanted_groups(state: &ClusterState, wanted: &ApplyGroups) -> Result<GroupSets, GroupsError> {
+    match wanted.restores {
+        None => Ok(GroupSets { groups: read(wanted)?, ..GroupSets::default() }),
+        Some(version) => restored(state, version, wanted),
+    }
+}
+
 /// # Errors
 /// When the text has faults. The error lists all faults that can be found without a database.
 fn read(wanted: &ApplyGroups) -> Result<Vec<GroupConfig>, GroupsError> {
@@ -198,10 +253,14 @@ fn read(wanted: &ApplyGroups) -> Result<Vec<GroupConfig>, GroupsError> {
 /// then not be recognized as old. This happens by chance, to one change in 65,536.
 fn refuse_equal_fingerprints(before: &[GroupConfig], after: &[GroupConfig]) -> Result<(), GroupsError> {
     let share_keys = |one: &GroupConfig, other: &GroupConfig| one.key.covers(&other.key) || other.key.covers(&one.key);
-    let have_equal_fingerprints = |one: &GroupConfig, other: &GroupConfig| {
-        !one.is_defined_as(other) && one.fingerprint() == other.fingerprint() && share_keys(one, other)
-    };
-    let found = after.iter().find(|new| before.iter().any(|old| have_equal_fingerprints(old, new)));
+    let mut by_fingerprint: HashMap<u16, Vec<&GroupConfig>> = HashMap::new();
+    for old in before {
+        by_fingerprint.entry(old.fingerprint()).or_default().push(old);
+    }
+    let found = after.iter().find(|new| {
+        let mut twins = by_fingerprint.get(&new.fingerprint()).into_iter().flatten();
+        twins.any(|old| !old.is_defined_as(new) && share_keys(old, new))
+    });
     match found {
         None => Ok(()),
         Some(group) => Err(refused(
@@ -235,16 +294,10 @@ fn merged(before: &GroupSets, set: &str, own: &GroupSets, is_rollback: bool) -> 
         after.sets.remove(set);
         after.sets.extend(own.sets.get(set).map(|names| (set.to_owned(), names.clone())));
     }
-    let text = after.to_text();
-    if text.len() > MAX_TEXT {
-        let problem = format!("all sets together would have {} bytes, and the limit is {MAX_TEXT}", text.len());
-        return Err(refused(&problem, "remove the sets that no service uses"));
-    }
-    // This finds keys that two sets claim.
-    GroupSets::parse(&text).map_err(|all| {
-        let hint = "give the keys of each set a prefix of their own";
-        faults(all.into_iter().map(|fault| Fault::unplaced(fault.place, fault.problem, hint)).collect())
-    })
+    let hint = "give the keys of each set a prefix of their own";
+    let conflicts = conflicts_among(&after.groups).into_iter().map(|it| Fault::unplaced(it.place, it.problem, hint));
+    let conflicts = Vec::from_iter(conflicts);
+    if conflicts.is_empty() { Ok(after) } else { Err(faults(conflicts)) }
 }
 
 fn notes_on_sets(before: &GroupSets, after: &GroupSets) -> Vec<String> {
@@ -281,16 +334,17 @@ fn version_of(state: &ClusterState) -> Option<u64> {
 
 /// The names of the new, changed and removed groups. Those of `--tables` are never removed.
 pub fn differences(before: &[GroupConfig], after: &[GroupConfig]) -> AppliedGroups {
-    let old: HashMap<&str, String> = before.iter().map(|group| (group.name.as_str(), group.to_toml())).collect();
+    let old: HashMap<&str, &GroupConfig> = before.iter().map(|group| (group.name.as_str(), group)).collect();
     let mut found = AppliedGroups::default();
     for group in after {
         match old.get(group.name.as_str()) {
             None => found.added.push(group.name.clone()),
-            Some(text) if *text != group.to_toml() => found.changed.push(group.name.clone()),
+            Some(old) if *old != group && old.to_toml() != group.to_toml() => found.changed.push(group.name.clone()),
             Some(_) => found.unchanged += 1,
         }
     }
-    let is_gone = |group: &&GroupConfig| !group.is_of_table && after.iter().all(|new| new.name != group.name);
+    let names = BTreeSet::from_iter(after.iter().map(|group| &group.name));
+    let is_gone = |group: &&GroupConfig| !group.is_of_table && !names.contains(&group.name);
     found.removed = before.iter().filter(is_gone).map(|group| group.name.clone()).collect();
     found
 }

@@ -4,13 +4,17 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
+use forebay_advisor::Findings;
 use forebay_cluster::NodeNumber;
 use forebay_cluster::state::{ClusterState, GroupsText};
 use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
-use super::{AgreedGroups, Sources, derived, differences, feed_facts, file, held, one_line, tables, unfollowed};
+use super::{
+    AgreedGroups, Sources, compute, derived, differences, feed_facts, file, held, one_line, tables, unfollowed,
+};
 use crate::cache::Cache;
 use crate::cache::freshness::sweep::revalidate_all;
 use crate::core::member::settings::GROUPS;
@@ -28,6 +32,7 @@ pub struct Follower {
     derived: [String; 3],
     /// The task in which the databases check the groups that were taken over last.
     check: JoinSet<()>,
+    findings: Arc<Mutex<Findings>>,
 }
 
 impl Follower {
@@ -38,6 +43,7 @@ impl Follower {
             taken: 0,
             derived: Default::default(),
             check: JoinSet::new(),
+            findings: Arc::default(),
         }
     }
 
@@ -131,7 +137,8 @@ impl Follower {
     }
 
     async fn use_groups(&mut self, agreed: &GroupsText) -> Result<(), Vec<Fault>> {
-        let groups = parse_groups(&agreed.text, AGREED)?;
+        let text = agreed.text.clone();
+        let groups = compute(move || parse_groups(&text, AGREED)).await?;
         let Some(origin) = &self.cache.origin else {
             let hint = "start it with the --origin that the other nodes have";
             return Err(vec![Fault::unplaced("groups", "this node has no origin to load their keys from", hint)]);
@@ -150,7 +157,8 @@ impl Follower {
         }
         *sources = changed;
         info!(version = agreed.version, groups = groups.len(), "the agreed groups are used");
-        self.check.spawn(check(Arc::clone(&self.cache), Arc::clone(origin), agreed.version, groups));
+        let (cache, findings) = (Arc::clone(&self.cache), Arc::clone(&self.findings));
+        self.check.spawn(check(cache, Arc::clone(origin), findings, agreed.version, groups));
         Ok(())
     }
 }
@@ -201,11 +209,23 @@ async fn invalidate(cache: &Cache, origin: &Origin, generations: HashMap<String,
 }
 
 /// Logs the faults that this node's databases find in the groups. Loads of such groups will fail.
-async fn check(cache: Arc<Cache>, origin: Arc<Origin>, version: u64, groups: Vec<GroupConfig>) {
-    let faults = forebay_advisor::check_groups(&origin, groups).await.faults;
-    for fault in &faults {
+async fn check(
+    cache: Arc<Cache>,
+    origin: Arc<Origin>,
+    findings: Arc<Mutex<Findings>>,
+    version: u64,
+    groups: Vec<GroupConfig>,
+) {
+    let due = findings.lock().due(&groups);
+    let report = forebay_advisor::check_groups(&origin, due.clone()).await;
+    for fault in &report.faults {
         warn!(version, "a group cannot be loaded here: {}", one_line(fault));
     }
+    let mut findings = findings.lock();
+    if report.primary_unreachable.is_none() {
+        findings.record(due, report.faults);
+    }
+    let faults = findings.all();
     if !faults.is_empty() {
         cache.groups.publish(AgreedGroups { version, faults });
     }

@@ -35,7 +35,7 @@ impl GroupsHandler for GroupsService {
     fn warm(&self, WarmGroup { name, begins }: WarmGroup) -> Result<Warming, GroupsError> {
         if begins {
             let groups = self.cache.origin.as_ref().map(|origin| origin.groups());
-            let rules = groups.iter().flat_map(|groups| groups.rules()).find(|rules| rules.group.name == name);
+            let rules = groups.as_ref().and_then(|groups| groups.rules_named(&name));
             self.warmings.begin(&self.driver, rules.ok_or_else(|| no_group(&name))?.clone());
         }
         self.warmings.progress(&name).ok_or_else(|| refused("the node has restarted", "run the command again"))

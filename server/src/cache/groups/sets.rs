@@ -4,9 +4,9 @@
 //! of them drops it. The first line of the agreed text is a comment with the sets, so they change
 //! with the groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use forebay_origin::{Fault, GroupConfig, parse_groups, to_toml};
+use forebay_origin::{Fault, GroupConfig, KeyPattern, parse_groups, to_toml};
 
 use super::follow::AGREED;
 
@@ -58,10 +58,17 @@ impl GroupSets {
     pub(super) fn with(&self, set: &str, mut new: Vec<GroupConfig>) -> Result<GroupSets, (String, &'static str)> {
         let (mut sets, names) = (self.sets.clone(), BTreeSet::from_iter(new.iter().map(|group| group.name.clone())));
         let former = sets.remove(set).unwrap_or_default();
+        let stays =
+            |name: &String| owners(&sets, name).next().is_some() || !former.contains(name) && !names.contains(name);
+        let wanted: HashMap<String, String> = new.iter().map(|group| (group.name.clone(), group.to_toml())).collect();
+        let staying = BTreeSet::from_iter(self.groups.iter().map(|old| &old.name).filter(|name| stays(name)));
+        new.retain(|group| !staying.contains(&group.name));
+        let old_keys: HashSet<&KeyPattern> = self.groups.iter().map(|old| &old.key).collect();
+        let with_new_keys = Vec::from_iter(new.iter().filter(|group| !old_keys.contains(&group.key)));
         let (mut groups, mut place) = (Vec::new(), None);
         for old in &self.groups {
             let (name, other) = (&old.name, owners(&sets, &old.name).next());
-            let differs = new.iter().any(|group| group.name == *name && group.to_toml() != old.to_toml());
+            let differs = wanted.get(name).is_some_and(|text| *text != old.to_toml());
             if differs && let Some(other) = other {
                 let hint = "give the group another name and key, or remove it from that set first";
                 return Err((format!("the set {other:?} has another definition of the group {name:?}"), hint));
@@ -71,21 +78,18 @@ impl GroupSets {
                     "give the group another name and key; or apply it unchanged first, which moves it into the set";
                 return Err((format!("the cluster has another definition of the group {name:?}, in no set"), hint));
             }
-            let stays = other.is_some() || !former.contains(name) && !names.contains(name);
-            let is_taker = |group: &&GroupConfig| {
-                old.key.may_overlap(&group.key) && !self.groups.iter().any(|it| it.key == group.key)
-            };
-            if let Some(taker) = new.iter().find(is_taker).filter(|_| stays && !names.contains(name)) {
+            let stays = staying.contains(name);
+            let is_foreign = stays && !names.contains(name);
+            if is_foreign && let Some(taker) = with_new_keys.iter().find(|group| old.key.may_overlap(&group.key)) {
                 let problem = format!(
                     "keys of `{}` can belong to the group {name:?} with `{}`, which is not in this set",
                     taker.key, old.key
                 );
                 return Err((problem, "give the keys of each set a prefix of their own"));
             }
-            new.retain(|group| !stays || group.name != *name);
             // A specific pattern must precede a general one of the same file.
-            if !stays || names.contains(name) && new.iter().any(|group| old.key.covers(&group.key)) {
-                place.get_or_insert(groups.len());
+            if place.is_none() && (!stays || !is_foreign && new.iter().any(|group| old.key.covers(&group.key))) {
+                place = Some(groups.len());
             }
             groups.extend(stays.then(|| old.clone()));
         }

@@ -15,6 +15,9 @@ enum Class {
 impl KeyPattern {
     /// False only if no key matches both patterns.
     pub fn may_overlap(&self, other: &KeyPattern) -> bool {
+        if self.prefix.iter().zip(&other.prefix).any(|(one, other)| one != other) {
+            return false;
+        }
         let (own, others) = (self.classes(), other.classes());
         let (mut open, mut seen) = (vec![(0, 0)], BTreeSet::new());
         while let Some((here, there)) = open.pop() {

@@ -39,9 +39,7 @@ pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<(), Sy
         }
         (of_log, of_triggers) => of_log.and(of_triggers)?,
     }
-    let unfollowed =
-        groups.iter().filter(|group| scope == Scope::AllFeeds && group.is_of_table && group.change_feed().is_none());
-    let groups: Vec<String> = unfollowed.map(|group| group.name.clone()).collect();
+    let groups = if scope == Scope::AllFeeds { groups.tables_without_feed().to_vec() } else { Vec::new() };
     let reason = "the role may use neither the write-ahead log nor triggers there; `forebay check` says why, and a `-` in \
                   --tables leaves a table out";
     if groups.is_empty() { Ok(()) } else { Err(SyncError::Unfollowed { groups, reason: reason.to_owned() }) }
@@ -88,7 +86,7 @@ fn suspended(cache: &Cache) -> BTreeSet<String> {
     let mut agreed = cache.groups.suspensions.lock().agreed.clone();
     // The set may be that of this node's former time as the feed leader.
     let groups = cache.origin.as_ref().filter(|_| !agreed.is_empty()).map(|origin| origin.groups());
-    agreed.retain(|name| groups.iter().flat_map(|it| it.rules()).any(|it| it.is_suspended && it.group.name == *name));
+    agreed.retain(|name| groups.as_ref().and_then(|it| it.rules_named(name)).is_some_and(|it| it.is_suspended));
     agreed
 }
 
@@ -105,8 +103,9 @@ pub(crate) fn suspendable(cache: &Cache, feed: Feed) -> BTreeSet<String> {
         return BTreeSet::new();
     }
     let groups = origin.groups();
-    let may_suspend =
-        |name: &String| groups.iter().any(|it| it.name == *name && it.write == WriteStrategy::None && !it.is_of_table);
+    let may_suspend = |name: &String| {
+        groups.rules_named(name).is_some_and(|it| it.group.write == WriteStrategy::None && !it.group.is_of_table)
+    };
     view.status().broken.into_iter().filter(may_suspend).collect()
 }
 

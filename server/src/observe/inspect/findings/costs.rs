@@ -32,8 +32,7 @@ impl Findings {
         let groups = origin.groups();
         for ([name, table], emptied) in node.cache.freshness.emptied.all() {
             let Some((_, before)) = emptied.recent().filter(|(commits, _)| *commits >= LEAST_COMMITS) else { continue };
-            let Some((rules, usage)) = groups.rules().find(|it| *it.group.name == *name).zip(groups.usage_of(&name))
-            else {
+            let Some((rules, usage)) = groups.rules_named(&name).zip(groups.usage_of(&name)) else {
                 continue;
             };
             let now = usage.read();

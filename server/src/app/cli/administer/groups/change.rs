@@ -2,18 +2,23 @@
 
 use std::io;
 use std::io::Write;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use forebay_cluster::levels::NAMED_SETS;
-use forebay_cluster::membership::admin::Admin;
-use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, ListedGroup};
+use forebay_cluster::membership::admin::{Admin, AdminError};
+use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, GroupsError, ListedGroup};
 use forebay_origin::{Fault, GroupsFile, read_groups};
 
 use super::read;
 use crate::app::cli::administer::AdministerError;
+use crate::app::cli::administer::progress::ProgressLine;
 use crate::app::config::{ChangeOptions, is_setting};
 use crate::cache::groups::differences;
 use crate::cache::groups::history::{History, KeptVersion};
+
+/// How long a request is repeated after its connection has broken, and the pause between attempts.
+const RETRY_TIME: Duration = Duration::from_secs(15);
+const PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) async fn apply(admin: &Admin, file: &str, options: &ChangeOptions) -> Result<(), AdministerError> {
     let text = read(file)?;
@@ -85,7 +90,7 @@ async fn send(admin: &Admin, wanted: ApplyGroups) -> Result<(), AdministerError>
             return Err(AdministerError::Refused(format!("{problem}\n  hint: upgrade the cluster first")));
         }
         _ if is_dry_run && !listed.knows_sets => compare(&listed.groups, &wanted).map_err(AdministerError::Faults)?,
-        _ => admin.apply_groups(wanted).await?,
+        _ => deliver(admin, wanted).await?,
     };
     let (mut out, AppliedGroups { version, unchanged, .. }) = (io::stdout().lock(), &applied);
     let is_same = print_differences(&mut out, "", &applied)?;
@@ -94,6 +99,41 @@ async fn send(admin: &Admin, wanted: ApplyGroups) -> Result<(), AdministerError>
     }
     let result = if is_same { "nothing differs" } else { "done" };
     Ok(writeln!(out, "{result}: the cluster uses version {version} of its groups, {unchanged} of them unchanged")?)
+}
+
+/// Sends the request again if its connection breaks, because the node may have made the change by then.
+/// A second request for the same groups changes nothing.
+async fn deliver(admin: &Admin, wanted: ApplyGroups) -> Result<AppliedGroups, AdministerError> {
+    // After this answer, a failure no longer means that the node has got nothing.
+    admin.status().await?;
+    let (began, mut progress, mut broken_at) = (Instant::now(), ProgressLine::new(), None);
+    loop {
+        let mut applying = admin.apply_groups(wanted.clone());
+        let outcome = loop {
+            match tokio::time::timeout(PAUSE, &mut applying).await {
+                Ok(outcome) => break outcome,
+                Err(_) => progress.show(0, 0, &format!("checking the groups ({} s)", began.elapsed().as_secs()))?,
+            }
+        };
+        let reason = match outcome {
+            Ok(mut applied) => {
+                let note = "the connection broke, so this lists only what the first request had left to do";
+                applied.notes.extend(broken_at.filter(|_| !wanted.is_dry_run).map(|_| note.to_owned()));
+                return Ok(applied);
+            }
+            Err(AdminError::Unreachable { address, problem }) => format!("{address}: {problem}"),
+            Err(AdminError::Groups(GroupsError::Refused(reason))) if broken_at.is_some() => reason,
+            Err(error) => return Err(error.into()),
+        };
+        if broken_at.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIME {
+            return Err(AdministerError::Refused(format!(
+                "the connection broke, so the groups may have been changed or not: {reason}\n  \
+                 hint: `forebay groups history` shows the last change"
+            )));
+        }
+        progress.show(0, 0, "the connection broke, so the request is sent again")?;
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 /// The dry run for a node of an earlier release, which would apply the file.
