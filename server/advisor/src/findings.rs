@@ -10,7 +10,7 @@ const RECHECKS: usize = 4;
 
 /// The results of the last check of each group.
 #[derive(Debug, Default)]
-pub struct Findings {
+pub struct GroupFindings {
     by_name: BTreeMap<String, Checked>,
     /// The findings of the last check that concern no group.
     general: Vec<Fault>,
@@ -25,7 +25,7 @@ struct Checked {
     turn: u64,
 }
 
-impl Findings {
+impl GroupFindings {
     /// The groups that need a check. Forgets all groups that are not among `groups`.
     pub fn due(&mut self, groups: &[GroupConfig]) -> Vec<GroupConfig> {
         let present: BTreeMap<&String, &GroupConfig> = groups.iter().map(|group| (&group.name, group)).collect();
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn only_changed_groups_and_a_few_faulty_ones_are_checked_again() {
         let group = |number| GroupConfig::new(format!("g{number}"), KeyPattern::parse("k").unwrap(), "", Shape::String);
-        let (mut groups, mut findings) = (Vec::from_iter((0..9).map(group)), Findings::default());
+        let (mut groups, mut findings) = (Vec::from_iter((0..9).map(group)), GroupFindings::default());
         let faults = groups[..6].iter().map(|group| group.fault("load", "broken", "")).collect();
         assert_eq!(findings.due(&groups), groups);
         findings.record(groups.clone(), faults);

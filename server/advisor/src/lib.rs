@@ -17,7 +17,7 @@ mod workload;
 
 pub use check::feed_origin::identify;
 pub use check::{CheckReport, check, check_groups, examine};
-pub use findings::Findings;
+pub use findings::GroupFindings;
 pub use tables::{
     Following, SelectionError, ServedTables, TableSelection, TablesError, TablesWatch, UNFOLLOWED_TTL, serve_tables,
 };

@@ -9,7 +9,7 @@ use forebay_tasks::Tasks;
 use tokio::sync::watch;
 
 use crate::check::{self, feed_origin};
-use crate::findings::Findings;
+use crate::findings::GroupFindings;
 
 /// The pause before a node tries the review again, while the primary cannot be reached.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -39,7 +39,7 @@ impl Warnings {
 
 /// Logs the new findings for the first groups, and for each later version of them. `found` gets all.
 async fn warn(config: OriginConfig, mut watch: GroupsWatch, found: watch::Sender<Vec<Fault>>) {
-    let mut findings = Findings::default();
+    let mut findings = GroupFindings::default();
     loop {
         let all = Arc::clone(&watch.borrow_and_update());
         let groups = findings.due(&all);

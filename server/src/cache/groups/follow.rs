@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
-use forebay_advisor::Findings;
+use forebay_advisor::GroupFindings;
 use forebay_cluster::NodeNumber;
 use forebay_cluster::state::{ClusterState, GroupsText};
 use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
@@ -32,7 +32,7 @@ pub struct Follower {
     derived: [String; 3],
     /// The task in which the databases check the groups that were taken over last.
     check: JoinSet<()>,
-    findings: Arc<Mutex<Findings>>,
+    findings: Arc<Mutex<GroupFindings>>,
 }
 
 impl Follower {
@@ -212,7 +212,7 @@ async fn invalidate(cache: &Cache, origin: &Origin, generations: HashMap<String,
 async fn check(
     cache: Arc<Cache>,
     origin: Arc<Origin>,
-    findings: Arc<Mutex<Findings>>,
+    findings: Arc<Mutex<GroupFindings>>,
     version: u64,
     groups: Vec<GroupConfig>,
 ) {
