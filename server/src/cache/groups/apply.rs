@@ -24,6 +24,9 @@ const USED_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most attempts to apply a set, while other services apply theirs.
 const ATTEMPTS: usize = 10;
 
+/// The most unchanged groups that are checked again, so that the cost does not grow with their number.
+const RECHECKS: usize = 4;
+
 impl GroupsService {
     pub(super) async fn apply_checked(&self, wanted: ApplyGroups) -> Result<AppliedGroups, GroupsError> {
         let Some(member) = self.cache.core.member().filter(|member| member.membership.number().borrow().is_some())
@@ -54,18 +57,31 @@ impl GroupsService {
         Err(refused("other groups were applied meanwhile", "look at the present groups, and apply yours again"))
     }
 
-    /// The groups that differ from the present ones. Those with a known problem count, too, except in a
-    /// rollback, which a broken group that stays must not prevent.
+    /// The groups that differ from the present ones, and a few with a known problem. A rollback leaves
+    /// these out, because a broken group that stays must not prevent it.
     fn to_check(&self, groups: &[GroupConfig], wanted: &ApplyGroups) -> Vec<GroupConfig> {
         let (present, agreed) = (self.cache.origin.as_ref().map(|origin| origin.groups()), self.cache.groups.agreed());
-        let faulty = BTreeSet::from_iter(agreed.faults.iter().filter_map(Fault::group));
-        let needs_check = |group: &&GroupConfig| match present.as_ref().and_then(|it| it.rules_named(&group.name)) {
-            Some(rules) if *rules.group == **group => {
-                wanted.restores.is_none() && (rules.unfollowed_ttl.is_some() || faulty.contains(&*group.name))
+        let warnings = self.cache.warnings.missing_indexes();
+        let [faulty, warned] =
+            [&agreed.faults, &warnings].map(|all| BTreeSet::from_iter(all.iter().filter_map(Fault::group)));
+        let (mut changed, mut broken, mut costly) = (Vec::new(), Vec::new(), Vec::new());
+        for group in groups {
+            let Some(rules) =
+                present.as_ref().and_then(|it| it.rules_named(&group.name)).filter(|it| *it.group == *group)
+            else {
+                changed.push(group);
+                continue;
+            };
+            if rules.unfollowed_ttl.is_some() || faulty.contains(&*group.name) {
+                broken.push(group);
+            } else if warned.contains(&*group.name) || rules.derived.as_ref().is_some_and(|it| !it.remarks.is_empty()) {
+                costly.push(group);
             }
-            _ => true,
-        };
-        groups.iter().filter(needs_check).cloned().collect()
+        }
+        let unchanged = broken.into_iter().chain(costly).take(if wanted.restores.is_none() { RECHECKS } else { 0 });
+        let names = BTreeSet::from_iter(changed.into_iter().chain(unchanged).map(|group| &group.name));
+        // The order of the file decides which pattern wins.
+        groups.iter().filter(|group| names.contains(&group.name)).cloned().collect()
     }
 
     /// `None` if other groups were applied meanwhile.
