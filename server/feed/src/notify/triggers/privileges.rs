@@ -1,4 +1,4 @@
-//! Decides who may execute the triggers' functions.
+//! Limits the roles that may execute the triggers' functions.
 //!
 //! A function has its owner's rights, and a role with EXECUTE can attach it to any table of its own. A
 //! trigger fires without that privilege. Only the owner of the followed table needs it, because a new
