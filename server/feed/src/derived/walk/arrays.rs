@@ -20,8 +20,8 @@ enum Elements {
 }
 
 impl<'t> Walk<'t> {
-    /// `a IN (b, c)` and `a = ANY (array)`.
-    pub(super) fn require_any(
+    /// `a IN (b, c)` and `a = ANY (array)`, or `a NOT IN (b, c)` and `a <> ALL (array)`.
+    pub(super) fn require_any_or_all(
         &mut self,
         operation: &'t Tree,
         [left, array]: [&'t Tree; 2],
@@ -29,19 +29,8 @@ impl<'t> Walk<'t> {
     ) -> IsPossible {
         self.note_functions(operation);
         let (left, elements) = (self.operand(left), self.elements(array));
-        self.require_one(Operator::of(operation, self.schema), &left, &elements, narrowed)
-    }
-
-    /// `a NOT IN (b, c)` and `a <> ALL (array)`.
-    pub(super) fn require_all(
-        &mut self,
-        operation: &'t Tree,
-        [left, array]: [&'t Tree; 2],
-        narrowed: &Narrowed,
-    ) -> IsPossible {
-        self.note_functions(operation);
-        let (left, elements) = (self.operand(left), self.elements(array));
-        self.require_each(Operator::of(operation, self.schema), &left, &elements, narrowed)
+        let require = if operation.has("useOr") { Self::require_one } else { Self::require_each };
+        require(self, Operator::of(operation, self.schema), &left, &elements, narrowed)
     }
 
     /// `@>`, `<@` and `&&` of arrays. `None` for other operators, whose operands were not walked.

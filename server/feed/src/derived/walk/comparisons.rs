@@ -39,10 +39,7 @@ impl<'t> Walk<'t> {
             ("OPEXPR", [_, _], _) => self
                 .require_containment(condition, narrowed)
                 .unwrap_or_else(|| self.require_operation(condition, narrowed)),
-            ("SCALARARRAYOPEXPR", [left, array], _) if condition.has("useOr") => {
-                self.require_any(condition, [left, array], narrowed)
-            }
-            ("SCALARARRAYOPEXPR", [left, array], _) => self.require_all(condition, [left, array], narrowed),
+            ("SCALARARRAYOPEXPR", [left, array], _) => self.require_any_or_all(condition, [left, array], narrowed),
             ("NULLTEST", ..) if !condition.has("argisrow") => self.require_null_test(condition, narrowed),
             _ => self.require_boolean(condition, true, narrowed),
         }
