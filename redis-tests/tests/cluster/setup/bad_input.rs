@@ -133,8 +133,9 @@ mod faults {
         cluster.assert_serves();
     }
 
-    /// The disk of one node is full while the cluster changes. The others are not affected, and the
-    /// node recovers when there is space again.
+    /// The disk of one node is full while the cluster changes. The others go on, and the node
+    /// recovers when there is space again. The node exits as soon as its Raft log must grow. A
+    /// command that is at that node then has an unknown result, as after a kill.
     #[test]
     fn a_full_disk_affects_only_its_own_node() {
         let mut cluster = Cluster::prepare(ClusterOptions::default());
@@ -148,8 +149,13 @@ mod faults {
         let others = [0, 1, 3];
         let mut connections = others.map(|node| cluster.nodes[node].connect());
         for n in 0..200 {
-            let reply = connections[n % others.len()].command(&format!("SET full:{n} {n}"));
-            assert_eq!(reply, Reply::Simple(b"OK".to_vec()), "full:{n}");
+            let (connection, set) = (&mut connections[n % others.len()], format!("SET full:{n} {n}"));
+            let mut reply = connection.command(&set);
+            if reply.is_error("UNSURE") {
+                assert!(!cluster.nodes[2].await_end().success(), "{set} is unsure, although no node has failed");
+                reply = connection.command(&set);
+            }
+            assert_eq!(reply, Reply::ok(), "{set}");
         }
         let node = &mut cluster.nodes[2];
         if node.has_ended() {
