@@ -1,14 +1,16 @@
 //! The cache in front of the database: which keys are loaded ([`groups`]), how changes arrive
-//! ([`feed`]), and why no old value is served ([`freshness`]).
+//! ([`feed`]), why no old value is served ([`freshness`]), and which queries are learned ([`queries`]).
 
 pub mod feed;
 pub mod freshness;
 pub mod groups;
 pub mod origins;
+pub mod queries;
 
 use std::sync::Arc;
 
 use forebay_advisor::Warnings;
+use forebay_origin::is_query_key;
 use forebay_origin::{KeyKind, Origin};
 use forebay_store::{Key, Keyspace, OwnedEntry};
 use forebay_tasks::Tasks;
@@ -28,6 +30,7 @@ pub struct Cache {
     pub groups: Agreement,
     pub freshness: Freshness,
     pub warnings: Warnings,
+    pub queries: queries::Queries,
 }
 
 /// An invalidation's view of the writes that are on their way to the database. Both methods are
@@ -63,6 +66,7 @@ impl Cache {
             groups,
             freshness: Freshness::default(),
             warnings: Warnings::default(),
+            queries: queries::Queries::default(),
         }
     }
 
@@ -90,9 +94,9 @@ impl Cache {
         self.origin.as_ref().is_some_and(|origin| origin.has_parts())
     }
 
-    /// True if the key belongs to a group.
+    /// True if the key belongs to a declared group.
     pub fn is_in_group(&self, key: &[u8]) -> bool {
-        self.origin.as_ref().is_some_and(|origin| origin.group_of(key).is_some())
+        !is_query_key(key) && self.origin.as_ref().is_some_and(|origin| origin.group_of(key).is_some())
     }
 
     /// True if the key belongs to a group, unless it is known that no row can have it.
@@ -116,6 +120,7 @@ impl CacheDriver {
         tasks.keep("horizon", &self.cache, freshness::horizon::watch);
         tasks.keep("origin-settings", &self.cache, feed::server::watch_settings);
         tasks.keep("freshness-audit", &self.cache, freshness::audit::sample);
+        tasks.keep("query-reports", &self.cache, queries::report::send);
         feed::start(self, tasks)
     }
 }

@@ -23,6 +23,7 @@ mod connection;
 mod elements;
 mod forebay;
 pub mod pubsub;
+pub(crate) mod query;
 mod random;
 pub(crate) mod scripting;
 pub(crate) mod server;
@@ -47,6 +48,7 @@ pub(crate) static FAMILIES: &[&[Spec]] = &[
     key::dump::TABLE,
     key::expiry::TABLE,
     forebay::TABLE,
+    query::TABLE,
     scripting::function::TABLE,
     sorted_set::geo::TABLE,
     hash::TABLE,

@@ -119,9 +119,10 @@ impl Core {
     }
 
     /// True if this node lists the key in SCAN, KEYS and the like. If another node owns the key,
-    /// that node lists it.
+    /// that node lists it. The keys of learned queries are never listed.
     pub fn lists(&self, key: &[u8]) -> bool {
-        self.cluster.is_none() || self.roles.get(forebay_cluster::slot_of(key)).owns()
+        !forebay_origin::is_query_key(key)
+            && (self.cluster.is_none() || self.roles.get(forebay_cluster::slot_of(key)).owns())
     }
 
     /// The number of this node's own keys in the database.

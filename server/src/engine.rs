@@ -30,6 +30,7 @@ pub mod peers;
 mod place;
 mod prefetch;
 pub mod processes;
+mod query;
 mod release;
 pub mod replica_host;
 mod replica_reads;

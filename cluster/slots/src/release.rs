@@ -52,6 +52,8 @@ pub mod levels {
     pub const OBJECT_HANDOVER: Release = Release::new(0, 15);
     /// `forebay feed pause` removes the feeds' objects from the database for a while.
     pub const PAUSED_FEEDS: Release = Release::new(0, 15);
+    /// The cluster learns the queries of `FOREBAY.QUERY`.
+    pub const LEARNED_QUERIES: Release = Release::new(0, 15);
 }
 
 impl Release {

@@ -1,6 +1,5 @@
 //! Reviews the groups that a node serves, and keeps the findings for its reports.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_feed::{ReviewFindings, review};
@@ -41,7 +40,7 @@ impl Warnings {
 async fn warn(config: OriginConfig, mut watch: GroupsWatch, found: watch::Sender<Vec<Fault>>) {
     let mut findings = GroupFindings::default();
     loop {
-        let all = Arc::clone(&watch.borrow_and_update());
+        let all = Vec::from_iter(watch.borrow_and_update().iter().filter(|group| !group.is_learned()).cloned());
         let groups = findings.due(&all);
         let is_wanted = |group: &GroupConfig| group.change_feed().is_some() || group.is_secured;
         let Ok(ReviewFindings { other_spellings, warnings }) = review(&config.url, &groups, is_wanted).await else {

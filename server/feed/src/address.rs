@@ -88,6 +88,14 @@ impl Address {
         Some(Address { endpoint: Some(Arc::clone(origin.endpoint_of_feeds())), ..address.ok()? })
     }
 
+    /// The address of `--queries-origin`, if that is set.
+    pub(super) fn of_queries(origin: &Origin, purpose: &str) -> Option<Self> {
+        let endpoint = Some(Arc::clone(origin.endpoint_of_queries()?));
+        let address =
+            Address::parse(origin.config().queries_url(), &format!("{} {purpose}", origin.config().feed_name));
+        Some(Address { endpoint, ..address.ok()? })
+    }
+
     /// Connections of an earlier generation may lead to a former primary.
     pub(super) fn generation(&self) -> Generation {
         self.endpoint.as_ref().map(|endpoint| endpoint.generation()).unwrap_or_default()

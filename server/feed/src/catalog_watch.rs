@@ -75,13 +75,14 @@ const VERSIONS: &str = concat!(
 
 /// Writes a query like [`VERSIONS`] for the rows whose changes do not renew the glance: those of
 /// publications, casts, functions, enums and text search, of the roles if a table has row-level
-/// security, and the names that a new function or table could take over. It has only the parts that
+/// security or learned queries have a login, and the names that a new function or table could take over. It has only the parts that
 /// can find rows.
 const OTHERS: &str = concat!(
     "WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names)
     SELECT 'SELECT ARRAY(SELECT xmin FROM pg_catalog.pg_publication UNION ALL SELECT xmin FROM pg_catalog.pg_cast WHERE oid >= 16384'
         || coalesce(string_agg(format(' UNION ALL SELECT xmin FROM pg_catalog.%s = ANY (%L)', part, list), ''), '') || ')::text'
-        || CASE WHEN EXISTS (SELECT FROM asked, pg_catalog.pg_class WHERE oid = ANY (oids) AND relrowsecurity) THEN
+        || CASE WHEN EXISTS (SELECT FROM asked, pg_catalog.pg_class WHERE oid = ANY (oids) AND relrowsecurity)
+        OR current_setting('forebay.role_of_queries', true) <> '' THEN
             ' || ARRAY(SELECT xmin FROM pg_catalog.pg_auth_members)::text || ARRAY(SELECT (oid, rolsuper, rolbypassrls)
                 FROM pg_catalog.pg_roles WHERE rolsuper OR rolbypassrls OR NOT rolinherit)::text' ELSE '' END
     FROM asked, LATERAL (VALUES

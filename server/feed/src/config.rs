@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use forebay_origin::QueriesConfig;
 use forebay_origin::{KafkaConfig, Origin, OriginConfig, ReplicaIdentity};
 
 use super::change::FeedMemory;
@@ -42,6 +43,8 @@ pub struct FeedConfig {
     pub longest_pause: Duration,
     /// The URL at which the feed analyses queries. [`crate::follow`] sets it.
     pub url_of_loads: String,
+    /// The settings of learned queries. [`crate::follow`] sets them.
+    pub queries: QueriesConfig,
     /// The URLs that must lead to the feed's server. [`crate::follow`] sets them.
     pub endpoints: Option<Endpoints>,
     /// True while the feed has no groups because an operator has paused it.
@@ -88,6 +91,7 @@ impl FeedConfig {
             first_pause: Duration::from_millis(50),
             longest_pause: Duration::from_secs(5),
             url_of_loads: String::new(),
+            queries: QueriesConfig::default(),
             endpoints: None,
             is_paused: Arc::default(),
             is_upgraded: Arc::new(true.into()),

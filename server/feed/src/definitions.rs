@@ -57,7 +57,8 @@ const NAMED: &str = concat!(
 const DESCRIBED: &str = "
     WITH asked AS (SELECT id, (id >> 32)::oid AS catalog, (id & 4294967295)::oid AS oid FROM unnest($1::int8[]) id),
     loads AS (SELECT coalesce(to_regrole(quote_ident(nullif(current_setting('forebay.role_of_loads', true), ''))),
-        to_regrole(quote_ident(current_user)))::oid AS reader)
+        to_regrole(quote_ident(current_user)))::oid AS reader,
+        to_regrole(quote_ident(nullif(current_setting('forebay.role_of_queries', true), '')))::oid AS of_queries)
     SELECT asked.id, concat_ws(' ', c.relrowsecurity, c.relforcerowsecurity,
             CASE WHEN c.relkind = 'm' OR c.relispartition THEN c.relfilenode END,
             (SELECT xmin FROM pg_catalog.pg_type WHERE oid = c.reltype),
@@ -66,7 +67,8 @@ const DESCRIBED: &str = "
             ARRAY(SELECT xmin FROM pg_catalog.pg_policy WHERE polrelid = c.oid ORDER BY oid),
             ARRAY(SELECT xmin FROM pg_catalog.pg_inherits WHERE inhrelid = c.oid ORDER BY inhseqno),
             CASE WHEN c.relkind = 'v' THEN c.reloptions END, CASE WHEN c.relkind = 'v' OR c.relrowsecurity THEN c.relowner END,
-            CASE WHEN NOT c.relispartition THEN has_table_privilege(reader, c.oid, 'SELECT') END),
+            CASE WHEN NOT c.relispartition THEN has_table_privilege(reader, c.oid, 'SELECT') END,
+        has_table_privilege(of_queries, c.oid, 'SELECT'), has_schema_privilege(of_queries, c.relnamespace, 'USAGE')),
         ARRAY(SELECT (1247::int8 << 32) + atttypid::int8 FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND atttypid >= 16384
             UNION SELECT (1259::int8 << 32) + inhrelid::int8 FROM pg_catalog.pg_inherits WHERE inhparent = c.oid
             UNION SELECT (1260::int8 << 32) + c.relowner::int8 WHERE c.relkind = 'v'
@@ -108,7 +110,10 @@ const DESCRIBED: &str = "
     SELECT asked.id, concat_ws(' ', r.rolsuper, r.rolbypassrls,
             ARRAY(SELECT g.oid FROM pg_catalog.pg_roles g WHERE g.oid <> r.oid AND NOT r.rolsuper AND pg_has_role(r.oid, g.oid, 'USAGE') ORDER BY 1),
             ARRAY(SELECT xmin FROM pg_catalog.pg_operator WHERE oid >= 16384 AND asked.id = 0 ORDER BY oid),
-            ARRAY(SELECT xmin FROM pg_catalog.pg_cast WHERE oid >= 16384 AND asked.id = 0 ORDER BY oid)),
+            ARRAY(SELECT xmin FROM pg_catalog.pg_cast WHERE oid >= 16384 AND asked.id = 0 ORDER BY oid),
+        (SELECT string_agg(g.oid::text, ' ' ORDER BY g.oid) FROM pg_catalog.pg_roles g
+            WHERE asked.id = 0 AND NOT (SELECT rolsuper FROM pg_catalog.pg_roles WHERE oid = of_queries)
+                AND g.oid <> of_queries AND pg_has_role(of_queries, g.oid, 'USAGE'))),
         ARRAY(SELECT (1255::int8 << 32) + oid::int8 FROM pg_catalog.pg_proc WHERE asked.id = 0 AND prolang NOT IN (12, 13) AND oid = ANY (ARRAY(
             SELECT oprcode::oid FROM pg_catalog.pg_operator WHERE oid >= 16384 UNION SELECT castfunc FROM pg_catalog.pg_cast WHERE oid >= 16384))),
         NULL, NULL

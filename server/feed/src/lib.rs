@@ -6,6 +6,7 @@
 //! | `barrier` | tells when the commits up to a moment have taken effect |
 //! | `derived` | the rules of `invalidated_by` that follow from a query, and the check of lists |
 //! | [`forebay_rows`] | from a changed row to keys; pure |
+//! | `learned` | which learned queries a feed covers |
 //! | `lookup` | reverse queries, from a changed row to keys by joins |
 //! | `tables` | looks up the tables that groups name |
 //! | `definitions`, `storage`, `catalog_watch` | notice altered tables, views, functions and types |
@@ -45,6 +46,7 @@ mod identity;
 mod inventory;
 mod kafka;
 mod lasting;
+mod learned;
 mod leaving;
 mod log_once;
 mod lookup;
@@ -114,7 +116,8 @@ pub fn is_feed_name(name: &str) -> bool {
 pub fn follow(origin: &Origin, feed: Feed, config: FeedConfig) -> Result<ChangeFeed, Fault> {
     let endpoints = (feed != Feed::Kafka && !origin.config().is_sqlite()).then(|| Endpoints::of(origin));
     let (origin, groups) = (origin.config(), origin.watch_groups());
-    let config = FeedConfig { url_of_loads: origin.url.clone(), endpoints, ..config };
+    let queries = origin.queries.clone().unwrap_or_default();
+    let config = FeedConfig { url_of_loads: origin.url.clone(), queries, endpoints, ..config };
     let refuse = |problem: String, hint: &str| Err(Fault::unplaced("feed", problem, hint));
     let (name, url) = (&config.name, origin.feed_url());
     if !is_feed_name(name) {

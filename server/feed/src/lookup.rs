@@ -83,9 +83,17 @@ type Matches = BTreeMap<Bytes, Vec<PgRow>>;
 impl Lookups {
     /// `None` if the primary is not Postgres.
     pub fn of(origin: &Origin) -> Option<Lookups> {
-        let address = Address::of_origin(origin, "reverse queries")?;
+        Address::of_origin(origin, "reverse queries").map(Lookups::at)
+    }
+
+    /// The reverse queries of learned queries have connections of their own, and their login if they have one.
+    pub fn of_queries(origin: &Origin) -> Option<Lookups> {
+        Address::of_queries(origin, "reverse queries").map(Lookups::at).or_else(|| Lookups::of(origin))
+    }
+
+    fn at(address: Address) -> Lookups {
         let (lanes, idle, logged) = Default::default();
-        Some(Lookups { address, lanes, connections: Semaphore::new(CONNECTIONS), idle, logged })
+        Lookups { address, lanes, connections: Semaphore::new(CONNECTIONS), idle, logged }
     }
 
     /// Finds the keys or parts of the rows of an [`AffectedKeys::Rows`]. New snapshots must already see

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use forebay_origin::internals::{Database, SessionError, session_error};
+use forebay_origin::is_learned_name;
 use forebay_origin::{DerivedGroups, Fault, Feed, GroupConfig, GroupsWatch, without_repeated_fixes};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -20,6 +21,7 @@ use super::config::FeedConfig;
 use super::handle::ChangeFeed;
 use super::identity::Identities;
 use super::lasting::lasting_fault;
+use super::learned;
 use super::log_once::LogOnce;
 use super::ownership::Ownership;
 use super::restores::Restores;
@@ -72,6 +74,8 @@ pub(super) struct Outlet {
     deriver: Deriver,
     identities: Identities,
     derived: watch::Sender<Arc<DerivedGroups>>,
+    /// The rules of the learned queries that the last survey covers.
+    learned: DerivedGroups,
     pub(super) health: Arc<Health>,
     pub(super) closing: CancellationToken,
     /// The number of failures in a row.
@@ -161,7 +165,8 @@ impl Outlet {
         let (barriers, requests) = Barriers::new(&health, &witness);
         let (deriving, derived) = watch::channel(Arc::default());
         let outlet = Outlet {
-            deriver: Deriver::new(&config.url_of_loads),
+            deriver: Deriver::new(&config.url_of_loads).with_queries(config.queries.clone()),
+            learned: DerivedGroups::new(),
             identities: Identities::new(&config.name, config.replica_identity),
             restores: Restores::new(config.watch_every),
             ownership: Ownership::default(),
@@ -204,6 +209,8 @@ impl Outlet {
         groups: &[GroupConfig],
         feed: Feed,
     ) -> Result<Survey, SessionError> {
+        let began = Instant::now();
+        self.deriver.begin_survey();
         let is_unharmed = feed != Feed::Wal || self.identities.undo_harm(control).await?;
         let mut survey = Survey::make(control, groups, feed, &mut self.deriver, &self.identities).await?;
         if !survey.to_alter.is_empty() && !self.restores.may_alter(control).await? {
@@ -215,12 +222,25 @@ impl Outlet {
         }
         survey.is_unfinished |= !is_unharmed;
         self.announce_rules(&mut survey);
+        self.health.update(|status| status.survey_time += began.elapsed());
         Ok(survey)
     }
 
-    /// Moves the rules of a survey to [`ChangeFeed::derived`].
+    /// Moves the rules of a survey's declared groups to [`ChangeFeed::derived`].
     pub(super) fn announce_rules(&self, survey: &mut Survey) {
-        self.derived.send_replace(Arc::new(std::mem::take(&mut survey.derived)));
+        let mut rules = std::mem::take(&mut survey.derived);
+        rules
+            .extend(DerivedGroups::clone(&self.derived.borrow()).into_iter().filter(|(name, _)| is_learned_name(name)));
+        self.derived.send_replace(Arc::new(rules));
+    }
+
+    fn announce_learned(&self) {
+        let mut rules = DerivedGroups::clone(&self.derived.borrow());
+        rules.retain(|name, _| !is_learned_name(name));
+        rules.extend(self.learned.clone());
+        if rules != **self.derived.borrow() {
+            self.derived.send_replace(Arc::new(rules));
+        }
     }
 
     /// Counts a gap. The receiver of the event logs it.
@@ -250,6 +270,7 @@ impl Outlet {
     /// Notes that the feed reports changes from now on.
     pub(super) fn follows(&mut self) {
         self.following_since = Some(Instant::now());
+        self.announce_learned();
         self.health.update(|status| {
             status.state = FeedState::Following;
             status.last_error.clear();
@@ -285,12 +306,14 @@ impl Outlet {
                 return Ok(());
             }
             self.witness.leave();
+            self.learned.clear();
+            self.announce_learned();
             self.restores = Restores::new(self.config.watch_every);
             let (state, reason) =
                 if self.config.is_paused() { (FeedState::Paused, PAUSED) } else { (FeedState::Starting, "") };
             self.health.update(|status| {
                 (status.state, status.last_error) = (state, reason.to_owned());
-                (status.faults, status.excluded, status.broken) = Default::default();
+                (status.faults, status.excluded, status.broken, status.refused_queries) = Default::default();
             });
             self.groups.changed().await.map_err(|_| End::Closed)?;
         }
@@ -307,13 +330,12 @@ impl Outlet {
     pub(super) async fn connect(&self, address: &Address) -> Result<PgConnection, SessionError> {
         let millis = |time: Duration| time.as_millis().to_string();
         let timeout = self.config.timeout;
+        let role = |url: &str| Database::parse(url).map_or_else(|_| String::new(), |it| it.user().into());
         let settings = [
             ("statement_timeout", millis(timeout)),
             ("lock_timeout", millis(LOCK_TIMEOUT.min(timeout))),
-            (
-                "forebay.role_of_loads",
-                Database::parse(&self.config.url_of_loads).map_or_else(|_| String::new(), |it| it.user().into()),
-            ),
+            ("forebay.role_of_loads", role(&self.config.url_of_loads)),
+            ("forebay.role_of_queries", self.config.queries.url.as_deref().map(role).unwrap_or_default()),
         ];
         let (mut control, followed) = self.ask(address.connect_as(&self.connection_name(), &settings)).await?;
         self.witness.follow(followed);
@@ -354,7 +376,8 @@ impl Outlet {
 
     /// Shows these problems of the groups' tables in the feed's status, instead of the former ones.
     /// Logs the new ones.
-    pub(super) fn report_faults(&self, faults: Vec<Fault>) {
+    pub(super) fn report_faults(&self, mut faults: Vec<Fault>) {
+        faults.retain(|fault| !learned::is_about_query(fault));
         let (mut logged, groups) = (self.logged.lock(), Arc::clone(&self.groups.borrow()));
         for fault in without_repeated_fixes(faults.clone())
             .iter()
@@ -366,8 +389,14 @@ impl Outlet {
     }
 
     /// Shows in the feed's status which of its groups it does not cover.
-    pub(super) fn note_coverage(&self, groups: &[GroupConfig], feed: Feed, survey: &Survey) {
-        let own = groups.iter().filter(|group| group.change_feed() == Some(feed));
+    pub(super) fn note_coverage(&mut self, groups: &[GroupConfig], feed: Feed, survey: &Survey) {
+        self.learned = learned::covered(survey);
+        // A feed that starts may wait for its slot, and no barrier must wait for that.
+        if self.following_since.is_some() || self.learned.is_empty() {
+            self.announce_learned();
+        }
+        self.health.update(|status| status.refused_queries = learned::refused(survey));
+        let own = groups.iter().filter(|group| group.change_feed() == Some(feed) && !group.is_learned());
         let excluded = own.filter(|group| !survey.covered.contains_key(&group.name));
         let faulty = BTreeSet::from_iter(survey.faults.iter().filter_map(Fault::group));
         let broken = excluded.clone().filter(|group| faulty.contains(&*group.name));
@@ -386,7 +415,9 @@ impl Outlet {
     /// Ends an attempt that has found none of its tables.
     pub(super) fn refuse_without_tables(&self, survey: &Survey) -> End {
         let (problem, groups) = ("there is no table that the feed can follow", Arc::clone(&self.groups.borrow()));
-        if survey.faults.is_empty() || !survey.faults.iter().all(|fault| is_of_former_table(fault, &groups)) {
+        let is_quiet = |fault| learned::is_about_query(fault) || is_of_former_table(fault, &groups);
+        let has_declared = survey.uses.iter().any(|(group, _)| !is_learned_name(group));
+        if has_declared && (survey.faults.is_empty() || !survey.faults.iter().all(is_quiet)) {
             return self.refuse(Fault::unplaced("feed", problem, "see the errors of the groups"));
         }
         self.health.update(|status| status.fail(problem.to_owned()));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_origin::internals::{Accepted, Filter, Refinement, SessionError, quoted, session_error};
+use forebay_origin::is_learned_name;
 use forebay_origin::{
     Derived, DerivedGroups, Fault, Feed, GroupConfig, Invalidation, Refresh, TableName, WriteStrategy, nearest,
 };
@@ -36,6 +37,8 @@ pub(crate) struct Survey {
     pub(crate) mapping: Mapping,
     /// The part of the rules that every node needs.
     pub(crate) derived: DerivedGroups,
+    /// The same for the learned queries.
+    pub(crate) learned: DerivedGroups,
     /// The types of the columns, and how keys spell their values.
     pub(crate) facts: TableFacts,
     /// The tables that the feed can follow, with their schemas.
@@ -116,8 +119,10 @@ impl Survey {
                     && (!deriver.has_tried(group, *sum) || derivations == 0 && deriver.failure(group).is_some())
             };
             let due: Vec<(&GroupConfig, u64)> = groups.iter().copied().zip(sums).filter(is_due).collect();
-            if due.is_empty() || derivations == DERIVATIONS {
-                survey.covered.retain(|name, _| due.iter().all(|(group, _)| group.name != *name));
+            if derivations == DERIVATIONS || !due.iter().any(|(group, _)| deriver.has_time_for(group)) {
+                for (group, _) in &due {
+                    survey.covered.remove(&group.name);
+                }
                 survey.is_unfinished |= !due.is_empty();
                 return Ok(survey);
             }
@@ -184,7 +189,14 @@ impl Survey {
         for (name, table) in &self.tables {
             let stamp = stamp_of(name, table);
             for group in &table.groups {
-                self.covered.entry(group.clone()).and_modify(|description| description.push(stamp.clone()));
+                match self.covered.get_mut(group).map(|description| (is_learned_name(group), description)) {
+                    // The checkpoint must hold thousands of these, whatever their numbers of tables.
+                    Some((true, description)) => {
+                        description[0] = format!("{:x}", SUM.checksum([&*description[0], &stamp].concat().as_bytes()));
+                    }
+                    Some((false, description)) => description.push(stamp.clone()),
+                    None => {}
+                }
             }
         }
     }
@@ -236,7 +248,8 @@ impl Survey {
             let mut derived = deriver.derived(group, remarks);
             derived.keying.has_roster = needs_roster(group, found, feed);
             let derived = Some(derived).filter(|derived| *derived != Derived::default());
-            survey.derived.extend(derived.map(|derived| (group.name.clone(), Arc::new(derived))));
+            let rules = if group.is_learned() { &mut survey.learned } else { &mut survey.derived };
+            rules.extend(derived.map(|derived| (group.name.clone(), Arc::new(derived))));
             if survey.faults.len() == faults_before {
                 let of = |named: &Invalidation| describe(group, named, found.get(&named.table.to_string()), feed);
                 let description: Vec<String> = group.invalidated_by.iter().map(of).collect();

@@ -21,11 +21,15 @@ use std::time::Duration;
 use crate::config::fault::Fault;
 use crate::connect::Database;
 use crate::group::Reads;
+use crate::learned::QueriesConfig;
 use crate::targets::breaker::BreakerConfig;
 use kafka::KafkaConfig;
 
 /// The name of [`OriginConfig::feed_origin`] in faults.
 pub const FEED_ORIGIN: &str = "feed origin";
+
+/// The name of [`QueriesConfig::url`] in faults.
+pub(crate) const QUERIES_ORIGIN: &str = "queries origin";
 
 /// By default, a value may have this share of `maxmemory`. While it is read, it displaces other
 /// keys.
@@ -87,6 +91,8 @@ pub struct OriginConfig {
     pub tables_use_triggers: bool,
     /// The Kafka topics of the feed `kafka`.
     pub kafka: KafkaConfig,
+    /// `None` without `--queries`.
+    pub queries: Option<QueriesConfig>,
 }
 
 /// The setting `--feed-replica-identity`.
@@ -123,6 +129,7 @@ impl OriginConfig {
             tables_reads: Reads::Cached,
             tables_use_triggers: false,
             kafka: KafkaConfig::default(),
+            queries: None,
         }
     }
 
@@ -146,10 +153,17 @@ impl OriginConfig {
         self.feed_origin.as_deref().unwrap_or(&self.url)
     }
 
+    /// The URL with the login for learned queries.
+    pub fn queries_url(&self) -> &str {
+        self.queries.as_ref().and_then(|queries| queries.url.as_deref()).unwrap_or(&self.url)
+    }
+
     /// A warning for each part of a URL that has no effect.
     pub fn url_warnings(&self) -> Vec<Fault> {
         let targets = self.targets().enumerate().map(|(index, url)| (place_of_target(index), url));
         let urls = targets.chain(self.feed_origin.as_deref().map(|url| (FEED_ORIGIN.to_owned(), url)));
+        let of_queries = self.queries.as_ref().and_then(|queries| queries.url.as_deref());
+        let urls = urls.chain(of_queries.map(|url| (QUERIES_ORIGIN.to_owned(), url)));
         urls.filter_map(|(place, url)| Some(Database::parse(url).ok()?.warnings(&place))).flatten().collect()
     }
 
@@ -182,7 +196,21 @@ impl OriginConfig {
             "the default is 0s",
         );
         faults.extend(self.feed_origin_fault());
+        faults.extend(self.queries_fault());
         faults
+    }
+
+    fn queries_fault(&self) -> Option<Fault> {
+        let url = self.queries.as_ref()?.url.as_deref();
+        if self.is_sqlite() {
+            return Some(Fault::unplaced(
+                "--queries",
+                "it needs Postgres as the origin",
+                "use --tables or groups with SQLite",
+            ));
+        }
+        let problem = Database::parse(url?).err()?;
+        Some(Fault::unplaced(QUERIES_ORIGIN, problem, "write postgres://user:password@host:5432/database"))
     }
 
     fn feed_origin_fault(&self) -> Option<Fault> {

@@ -298,6 +298,7 @@ impl GroupConfig {
         // No part contains a zero byte, so the joined text is unique.
         let mut parts = vec![key.as_str(), &self.load, self.as_.as_str()];
         parts.extend(self.load_many.as_deref());
+        parts.extend(self.is_learned().then_some(&*self.name));
         let text = parts.join("\0");
         // FNV-1a, because the standard library's hash can differ between two builds.
         let hash = text

@@ -10,6 +10,7 @@
 //! | `origin` | the entry point for loads, writes and changes of groups |
 //! | `config` | the configuration of an origin, reading TOML files, and the errors in them |
 //! | `group` | groups, their file, and finding the group of a key |
+//! | `learned` | the groups behind `FOREBAY.QUERY` |
 //! | `load` | loads, their batches and their limits |
 //! | `write` | writes to the primary |
 //! | `rule` | applies the rules of `invalidated_by` to rows and keys |
@@ -31,6 +32,7 @@ mod endpoint;
 mod group;
 pub mod internals;
 mod json_text;
+mod learned;
 mod load;
 mod logging;
 pub mod model;
@@ -67,6 +69,10 @@ pub use group::text::{length, to_toml};
 pub use group::usage::{GroupUsage, UsageCounts};
 pub use group::{Feed, Group, GroupConfig, GroupId, MAX_GROUPS, Reads, Refresh, Shape, WriteStrategy};
 pub use json_text::JsonText;
+pub use learned::digest::{KeyError, QueryDigest, QueryKey, is_handle, is_query_key, key_of};
+pub use learned::effect::Effect;
+pub use learned::text::{QueryText, TextError};
+pub use learned::{LearnedQuery, QueriesConfig, is_learned_name, split_result};
 pub use load::memory::UnsentReply;
 pub use load::preload::MAX_PRELOADED;
 pub use load::request::Recipient;

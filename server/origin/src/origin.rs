@@ -4,6 +4,7 @@ mod cache_only;
 mod change_groups;
 mod parsed_config;
 mod primary;
+mod queries;
 mod second_look;
 
 pub use cache_only::CacheOnlyGroup;
@@ -75,6 +76,8 @@ pub struct Origin {
     feed_endpoint: Arc<Endpoint>,
     waiting: Arc<WaitingLoads>,
     targets: Arc<Targets>,
+    /// The primary with the login of `--queries-origin`.
+    query_targets: Option<Arc<Targets>>,
     /// `None` without a batch window.
     window: Option<Arc<WindowClock>>,
     memory: Arc<LoadMemory>,
@@ -113,7 +116,13 @@ impl Origin {
             {
                 maintenance.keep("origin-probes", endpoint, Endpoint::probe_in_advance);
             }
+            let query_targets = queries::targets(&config)?.map(Arc::new);
+            if let Some(targets) = &query_targets {
+                maintenance.keep("origin-probes", targets, |targets| targets.maintain(TargetId(0)));
+                maintenance.keep("origin-probes", targets.primary(), Endpoint::probe_in_advance);
+            }
             let origin = Origin {
+                query_targets,
                 are_feeds_paused: Arc::default(),
                 feed_endpoint,
                 groups: ArcSwap::from_pointee(Groups::new(0, Vec::new())),
@@ -252,6 +261,12 @@ impl Origin {
     /// The current groups.
     pub fn groups(&self) -> Arc<Groups> {
         self.groups.load_full()
+    }
+
+    /// As [`Self::groups`], but threads share no counter for it.
+    #[inline]
+    pub fn with_groups<T>(&self, read: impl FnOnce(&Groups) -> T) -> T {
+        read(&self.groups.load())
     }
 
     /// How long a load may take.
@@ -504,7 +519,9 @@ impl Origin {
             self.groups.load().all().iter().for_each(|served| served.close());
             while batchers.tasks.join_next().await.is_some() {}
             self.maintenance.lock().await.shutdown().await;
-            self.targets.close().await;
+            for targets in [&self.targets].into_iter().chain(&self.query_targets) {
+                targets.close().await;
+            }
         }
         .boxed()
     }

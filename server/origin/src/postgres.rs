@@ -52,6 +52,6 @@ pub(crate) use parameter::{is_printed_integer, is_printed_uuid};
 pub(crate) use plan::PostgresPlan;
 pub(crate) use session::PostgresConnector;
 pub use session::PostgresSession;
-pub(crate) use spellings::{canonical, may_be_value};
+pub(crate) use spellings::{canonical, is_relative_time, may_be_value};
 pub use typing::TypedQuery;
 pub(crate) use writes::PostgresWrites;

@@ -49,6 +49,8 @@ pub(crate) struct LoadQuery {
     pub(crate) many: Option<ManyQuery>,
     pub(crate) shape: Shape,
     pub(crate) key: KeyPattern,
+    /// True if a value also describes the columns, as that of a learned query does.
+    pub(crate) has_columns: bool,
 }
 
 /// A query for many keys. Its parameters are arrays of captures. Its rows have a column for each
@@ -289,6 +291,12 @@ impl OriginSession {
             OriginSession::Postgres(session) => session.is_demoted().await,
             OriginSession::Sqlite(_) | OriginSession::Model(_) => Ok(false),
         }
+    }
+
+    /// The last row of a query to Postgres.
+    pub(crate) async fn last_row(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
+        let OriginSession::Postgres(session) = self else { return Err(SessionError::unfit("this needs Postgres", "")) };
+        Ok(session.rows(sql, &[]).await?.pop().unwrap_or_default())
     }
 
     /// Checks that the database answers.

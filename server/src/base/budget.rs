@@ -28,6 +28,9 @@ pub const PENDING_WRITES: Budget = Budget(16);
 /// Each queue of changes or messages, and the table of tracked keys.
 pub const QUEUE: Budget = Budget(16);
 
+/// The texts of learned queries, and those of their candidates. A node holds a learned text a dozen times.
+pub const QUERIES: Budget = Budget(256);
+
 /// Sets the limit, or 0 for none.
 pub fn set_maxmemory(bytes: u64) {
     MAXMEMORY.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);

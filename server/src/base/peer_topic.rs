@@ -13,6 +13,7 @@ pub enum PeerTopic {
     Reads = 0x86,
     Audit = 0x87,
     Processes = 0x88,
+    Queries = 0x89,
 }
 
 impl PeerTopic {
@@ -21,7 +22,7 @@ impl PeerTopic {
     pub fn of(request: &[u8]) -> Option<PeerTopic> {
         use PeerTopic::*;
         let first = *request.first().filter(|byte| **byte >= Revocation as u8)?;
-        [Revocation, Tracking, Meter, Sync, PubSub, Console, Reads, Audit, Processes]
+        [Revocation, Tracking, Meter, Sync, PubSub, Console, Reads, Audit, Processes, Queries]
             .into_iter()
             .find(|topic| *topic as u8 == first)
     }

@@ -25,6 +25,7 @@ use tracing::info;
 
 use super::freshness::meter;
 use super::{CacheDriver, groups};
+use crate::cache::queries;
 use crate::core::member::LocalMember;
 use events::EventHandler;
 use follower::Follower;
@@ -98,6 +99,7 @@ impl FeedLeader {
         let leftovers = (Arc::clone(&driver.cache), handler.memory(Feed::Wal));
         tasks.keep("feed-leftovers", &leftovers, |(cache, memory)| footprint::remove_unwanted(cache, memory));
         tasks.keep("feed-pause", &driver.cache, pause::serve);
+        tasks.keep("query-learner", &driver.cache, queries::learner::learn);
         tasks.keep("table-watch", driver, |driver| async move { groups::tables::watch(&driver).await });
         FeedLeader { handler, term, tasks, followers: Tasks::on(thread), followed: BTreeSet::new() }
     }

@@ -78,6 +78,7 @@ use saved_tables::SavedTables;
 use super::Cache;
 
 pub use apply::differences;
+pub(super) use follow::replace;
 pub use follow::{Follower, invalidate_alone};
 pub use service::GroupsService;
 
@@ -94,7 +95,7 @@ pub struct Agreement {
     generations: Mutex<HashMap<String, u16>>,
     pub(super) invalidated: InvalidatedGroups,
     /// The groups are replaced under this lock.
-    sources: tokio::sync::Mutex<Sources>,
+    pub(super) sources: tokio::sync::Mutex<Sources>,
     /// The value of `--tables`. The tables are listed under this lock.
     tables: Option<tokio::sync::Mutex<TableSelection>>,
     saved_tables: Option<SavedTables>,
@@ -126,6 +127,7 @@ pub(crate) struct Sources {
     /// The version of the agreed groups, or 0.
     pub(crate) version: u64,
     pub(crate) tables: Vec<GroupConfig>,
+    pub(super) learned: Vec<GroupConfig>,
     /// As [`Agreement::held`], also for tables that do not exist now.
     pub(crate) held: BTreeMap<String, String>,
 }
@@ -137,7 +139,7 @@ impl Sources {
         let is_replaced =
             |table: &&GroupConfig| names.contains(&table.name) || patterns.first_covering(&table.key).is_some();
         let tables = self.tables.iter().filter(|table| !is_replaced(table) && !self.held.contains_key(&table.name));
-        self.own.iter().chain(tables).take(forebay_origin::MAX_GROUPS).cloned().collect()
+        self.own.iter().chain(tables).chain(&self.learned).take(forebay_origin::MAX_GROUPS).cloned().collect()
     }
 }
 

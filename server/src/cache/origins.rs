@@ -102,7 +102,7 @@ fn note(here: &LocalMember, difference: &str) {
 /// Invalidates all groups, because replicas keep the rows of the other database.
 async fn remove_wrong_rows(cache: &Cache, here: &LocalMember) {
     let Some(origin) = &cache.origin else { return };
-    let groups = origin.groups().iter().map(|group| group.name.clone()).collect();
+    let groups = origin.groups().with_learned().map(|group| group.name.clone()).collect();
     here.membership.see_through(StateChange::invalidate(groups)).await;
     info!("this node no longer finds a member with another database, so all rows are loaded again");
 }

@@ -59,6 +59,11 @@ impl KeyedRequest<'_> {
     ) -> Result<(), CommandError> {
         let KeyedRequest { command, args, keys } = self;
         let Run::Keys(handler) = command.spec.run else { unreachable!("{command:?} does not run on keys") };
+        if keys.iter().any(|key| !command.spec.may_use(key.bytes())) {
+            return Err(CommandError::text(
+                "ERR keys that begin with __forebay__:query: are reserved for FOREBAY.QUERY",
+            ));
+        }
         let now = session.now;
         handler(&mut Call { command, args, keys, session, reply, node, now }, keyspace)
     }
@@ -83,6 +88,8 @@ pub enum Flow {
     /// The reply is written. For a monitor of the whole cluster, it waits until all processes
     /// record their commands.
     Transcripts,
+    /// Read the key of a query (`FOREBAY.QUERY`).
+    Query,
     /// Do the task about scripts that the session has (`SCRIPT LOAD`, `FUNCTION LOAD`).
     Scripts,
 }
@@ -97,6 +104,10 @@ pub enum Errand {
     /// Reply OK when the database's commits have taken effect, or fail after this time
     /// (`FOREBAY.SYNC`).
     Sync(Duration),
+    /// Reply with the query that checks an adapter's connection (`FOREBAY.SESSION`).
+    SessionCheck,
+    /// Ask the feed leader for the queries (`FOREBAY.QUERIES`).
+    ListQueries,
     /// Reply OK when the other nodes know the prefixes that the clients of this node track, or
     /// after a time limit (`CLIENT TRACKING`).
     TrackingReady,

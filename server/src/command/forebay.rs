@@ -28,7 +28,7 @@ pub(super) const TABLE: &[Spec] = &[
     Spec::new(
         "forebay.changed",
         -4,
-        OF_NODES.union(Flags::WRITE).union(Flags::ON_ALL_REPLICAS).union(Flags::CACHE_ONLY),
+        OF_NODES.union(Flags::WRITE).union(Flags::ON_ALL_REPLICAS).union(Flags::CACHE_ONLY).union(Flags::OF_QUERIES),
         Categories::KEYSPACE,
     )
     .keys(&[KeySpec::range(KeyUse::RM.union(KeyUse::DELETE), 3, -1, 1)])
@@ -140,7 +140,7 @@ pub(super) const TABLE: &[Spec] = &[
 ];
 
 /// A reply with names and values in the order in which they were added.
-struct Facts(Vec<(&'static str, Fact)>);
+pub(super) struct Facts(Vec<(&'static str, Fact)>);
 
 #[derive(Serialize)]
 #[serde(untagged)]
@@ -150,19 +150,19 @@ enum Fact {
 }
 
 impl Facts {
-    fn new() -> Facts {
+    pub(super) fn new() -> Facts {
         Facts(Vec::new())
     }
 
-    fn text(&mut self, name: &'static str, value: impl Into<String>) {
+    pub(super) fn text(&mut self, name: &'static str, value: impl Into<String>) {
         self.0.push((name, Fact::Text(value.into())));
     }
 
-    fn number(&mut self, name: &'static str, value: i64) {
+    pub(super) fn number(&mut self, name: &'static str, value: i64) {
         self.0.push((name, Fact::Number(value)));
     }
 
-    fn write(&self, reply: &mut Reply) {
+    pub(super) fn write(&self, reply: &mut Reply) {
         reply.map(self.0.len());
         for (name, value) in &self.0 {
             reply.bulk(name.as_bytes());

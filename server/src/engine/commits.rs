@@ -12,6 +12,7 @@ use forebay_origin::{Feed, Group, Groups, KeyKind, Reads};
 use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Key;
 
+use super::patience::Patience;
 use super::transaction::content_of;
 use super::{Engine, Request};
 use crate::base::error::CommandError;
@@ -28,7 +29,19 @@ impl Engine {
         limit: Duration,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
-        sync(&self.node.cache, Scope::AllFeeds, limit).await.map_err(|error| error.to_string())?;
+        let deadline = tokio::time::Instant::now() + limit;
+        match sync(&self.node.cache, Scope::AllFeeds, limit).await {
+            Err(idle @ SyncError::NothingCached { epoch }) => {
+                let mut patience = Patience::new(EntryPort::Open);
+                let reaching = self.await_epoch_everywhere(session, epoch, reply, &mut patience);
+                tokio::time::timeout_at(deadline, reaching)
+                    .await
+                    .ok()
+                    .and_then(Result::ok)
+                    .ok_or_else(|| idle.to_string())?;
+            }
+            synced => synced.map_err(|error| error.to_string())?,
+        }
         if session.tracks.is_some() {
             tracking::drain(&self.node.tracking, &session.client).await;
             // A reply that the client does not want is removed with all that was written for it.

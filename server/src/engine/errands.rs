@@ -24,6 +24,8 @@ impl Engine {
             Errand::Split(merge) => Box::pin(self.split(session, args, reply, merge, patience)).await,
             Errand::Everywhere(merge) => Box::pin(self.everywhere(session, args, reply, merge, patience)).await,
             Errand::Sync(limit) => Box::pin(self.sync(session, limit, reply)).await,
+            Errand::SessionCheck => Box::pin(self.session_check(reply)).await,
+            Errand::ListQueries => Box::pin(self.list_queries(reply)).await,
             Errand::AtMember => Box::pin(self.ask_a_member(session, args, reply, patience)).await,
             Errand::ShareClasses(classes) => Box::pin(self.share_classes(session, classes, reply, patience)).await,
             Errand::Users(edit) => Box::pin(self.edit_users(session, (edit, args), reply)).await,

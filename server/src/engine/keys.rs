@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use super::{Engine, Request};
 use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
 use crate::command::call::spec::InvalidKeyCount;
 use crate::command::session::Session;
 
@@ -29,9 +30,13 @@ impl Engine {
         keys: &[Key<'k>],
     ) -> Option<Keys<'k>> {
         match self.loads(session, request.command, request.args) {
-            true => Some(self.loadable(keyspace, keys)).filter(|missing| !missing.is_empty()),
+            true if request.command.spec.flags.contains(Flags::OF_QUERIES) => {
+                Some(self.missing_results(keyspace, keys))
+            }
+            true => Some(self.loadable(keyspace, keys)),
             false => None,
         }
+        .filter(|missing| !missing.is_empty())
     }
 
     /// The keys that a group can load, and for which the store has neither a value nor a record
@@ -43,6 +48,13 @@ impl Engine {
             .filter(|key| self.node.cache.is_in_group(key.bytes()))
             .copied()
             .collect()
+    }
+
+    /// The same for the keys of learned queries, which no other command loads.
+    #[cold]
+    fn missing_results<'k>(&self, keyspace: &mut Keyspace<'_>, keys: &[Key<'k>]) -> Keys<'k> {
+        let missing = keys.iter().filter(|key| keyspace.presence(key) == Presence::Missing);
+        missing.filter(|key| self.node.cache.answers_query(key.bytes())).copied().collect()
     }
 
     /// The declared keys of a request.

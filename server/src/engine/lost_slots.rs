@@ -79,5 +79,5 @@ fn group_of_row(origin: &Origin, key: &[u8]) -> Option<GroupId> {
         WriteStrategy::None => rules.group.change_feed().is_some() || rules.group.is_read_only,
         strategy => strategy != WriteStrategy::Behind,
     };
-    (kind == KeyKind::Row && is_in_database).then_some(groups.matches(key)?.group)
+    (kind == KeyKind::Row && is_in_database && !rules.group.is_learned()).then_some(groups.matches(key)?.group)
 }

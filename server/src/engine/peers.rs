@@ -19,6 +19,7 @@ use super::{Engine, Step, Withheld};
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::freshness::audit::verify;
 use crate::cache::freshness::{horizon, meter, sync};
+use crate::cache::queries;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
 use crate::command::session::{EntryPort, Session};
@@ -108,7 +109,7 @@ impl PeerRequests {
         // Such a frontend may serve a client that the present users refuse. It asks again.
         let has_former_users = !is_member && epoch < node.users.changed_at();
         match topic {
-            PeerTopic::PubSub | PeerTopic::Console | PeerTopic::Processes if has_former_users => {
+            PeerTopic::PubSub | PeerTopic::Console | PeerTopic::Processes | PeerTopic::Queries if has_former_users => {
                 return answer.send(&[]);
             }
             // This answer must not wait for another thread.
@@ -125,6 +126,9 @@ impl PeerRequests {
                 PeerTopic::Meter => answer.send(&meter::answer(&node.cache, request)),
                 PeerTopic::PubSub => pubsub::answer(&node.pubsub, request, answer).await,
                 PeerTopic::Console => answer.send(&inspect::answer_peer(node.clone(), request, may_administer).await),
+                PeerTopic::Queries => {
+                    answer.send(&queries::report::answer(&node.cache, &request, is_member, may_administer))
+                }
                 PeerTopic::Reads => answer.send(&reads::answer(node, &request)),
                 PeerTopic::Audit => answer.send(&verify::answer(&node.cache, &request, is_member).await),
                 PeerTopic::Processes => engine.answer_process(&request, may_administer, answer).await,

@@ -112,6 +112,7 @@ impl Engine {
             Flow::Continue | Flow::Sleep(_) | Flow::Transcripts => Ok(Step::Done),
             Flow::Close => Ok(Step::Close),
             Flow::Transaction => self.exec_here(session, request.topology, reply, load_results),
+            Flow::Query => self.run_query(session, request, reply, load_results),
             Flow::Errand(errand) => Ok(Step::Wait(Wait::Errand(errand))),
             Flow::Scripts => Ok(Step::Wait(Wait::Scripts)),
             Flow::Unsettled => Ok(Step::Wait(Wait::Unsettled { epoch: request.topology.epoch() + 1 })),

@@ -1,5 +1,7 @@
 //! Counts a sample of the requests by key and by group, for the console.
 
+use forebay_origin::is_query_key;
+
 use super::{Engine, Request};
 use crate::base::telemetry::sampling;
 use crate::command::call::spec::Flags;
@@ -29,7 +31,11 @@ impl Engine {
         let origin = self.node.cache.origin.as_ref().filter(|_| self.loads(session, command, args));
         for some in keys.chunks(keys.len().div_ceil(EXAMINED_KEYS).max(1)) {
             let (key, reads) = (some[0].bytes(), u64::from(weight) * some.len() as u64);
-            self.node.telemetry.top_keys.count(session.db, key, weight);
+            if !is_query_key(key) {
+                self.node.telemetry.top_keys.count(session.db, key, weight);
+            } else if !self.node.cache.answers_query(key) || !command.spec.may_use(key) {
+                continue;
+            }
             if let Some(origin) = origin {
                 origin.count_usage(key, |usage| &usage.reads, reads);
             }

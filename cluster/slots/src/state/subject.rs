@@ -30,6 +30,8 @@ pub enum Subject {
     /// is released.
     HeldTable,
     GroupHistory,
+    /// For each of a limited number of places: a learned query, or nothing.
+    LearnedQuery,
     /// The groups whose counters are removed, with zero bytes between them. It is not stored,
     /// except by nodes before version 0.5.
     ForgottenGroups,
@@ -87,6 +89,7 @@ impl Subject {
             Subject::Tables => "tables",
             Subject::HeldTable => "held table/",
             Subject::GroupHistory => "history of groups",
+            Subject::LearnedQuery => "learned query/",
             Subject::ForgottenGroups => "forgotten groups",
             Subject::JournalReport => "journal/",
             Subject::KeyspaceEvents => "setting/notify-keyspace-events",

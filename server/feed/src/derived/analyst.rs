@@ -19,6 +19,9 @@ use super::walk::{CAPTURES, CaptureType, Parsed, Use, Walked, walk};
 /// The time limit for the login, and for one group.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
+/// The same for a learned query, which is dropped rather than delaying the feed.
+const TIME_LIMIT_OF_QUERY: Duration = Duration::from_secs(3);
+
 /// A feed reads no changes while it derives rules, so it does not wait long for a migration.
 const SETTINGS: &str = "SET LOCAL lock_timeout = 100; SET LOCAL jit = off; ";
 
@@ -51,8 +54,9 @@ impl Analyst {
     /// # Errors
     /// When Postgres does not answer or refuses the query, and when the query is too complex.
     pub(super) async fn walk(&mut self, group: &GroupConfig) -> Result<Walked, SessionError> {
-        let late = |_| SessionError::Unreachable(format!("no answer within {TIME_LIMIT:?}"));
-        tokio::time::timeout(TIME_LIMIT, self.ask_and_walk(group)).await.map_err(late)?
+        let limit = if group.is_learned() { TIME_LIMIT_OF_QUERY } else { TIME_LIMIT };
+        let late = |_| SessionError::Unreachable(format!("no answer within {limit:?}"));
+        tokio::time::timeout(limit, self.ask_and_walk(group)).await.map_err(late)?
     }
 
     /// The rules of a query, and the parts that make its result depend on the role or the session.

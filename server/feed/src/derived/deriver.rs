@@ -5,13 +5,17 @@
 //! before it. If a migration comes in between, the next sum differs, and the rules are derived
 //! again.
 
+use std::collections::BTreeSet;
 use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
+use forebay_origin::QueriesConfig;
 use forebay_origin::internals::{Name, SessionError};
 use forebay_origin::{Derived, Fault, GroupConfig, Keying, TableName};
 
 use super::analyst::Analyst;
 use super::rules::{Analysis, hides_all_rows};
+use super::walk::Walked;
 
 /// The SQLSTATEs "insufficient privilege" and "lock not available".
 const NO_PRIVILEGE: &str = "42501";
@@ -20,11 +24,21 @@ const LOCKED: &str = "55P03";
 const BLIND: &str = "the result can change without a change of its tables, because of";
 const BY_HAND: &str = "name the tables in a list, such as invalidated_by = [\"products(id)\"]";
 
+/// A feed reads no changes during a survey. So a survey derives further learned queries only for this
+/// long, and leaves the others to the next one.
+const TIME_FOR_QUERIES: Duration = Duration::from_millis(200);
+
+/// The most tables of one learned query, so that tables join the feed at a limited rate.
+const MAX_TABLES_OF_QUERY: usize = 16;
+
 /// The latest rules of each group.
 #[derive(Debug)]
 pub(crate) struct Deriver {
     /// The URL of the loads.
     url: String,
+    queries: QueriesConfig,
+    /// The time that the present survey has left for learned queries.
+    time_for_queries: Duration,
     attempts: HashMap<String, Attempt>,
 }
 
@@ -39,7 +53,20 @@ struct Attempt {
 
 impl Deriver {
     pub(crate) fn new(url: &str) -> Deriver {
-        Deriver { url: url.to_owned(), attempts: HashMap::new() }
+        let (queries, attempts) = Default::default();
+        Deriver { url: url.to_owned(), queries, time_for_queries: TIME_FOR_QUERIES, attempts }
+    }
+
+    pub(crate) fn with_queries(self, queries: QueriesConfig) -> Deriver {
+        Deriver { queries, ..self }
+    }
+
+    pub(crate) fn begin_survey(&mut self) {
+        self.time_for_queries = TIME_FOR_QUERIES;
+    }
+
+    pub(crate) fn has_time_for(&self, group: &GroupConfig) -> bool {
+        !group.is_learned() || !self.time_for_queries.is_zero()
     }
 
     /// Forgets the groups that are not among `groups`.
@@ -75,11 +102,12 @@ impl Deriver {
         let remark = |Fault { problem, hint, .. }: &Fault| {
             if hint.is_empty() { problem.clone() } else { format!("{problem}; {hint}") }
         };
-        let sentences = if self.failure(group).is_none() { sentences.clone() } else { Vec::new() };
+        let has_words = !group.is_learned();
+        let sentences = if has_words && self.failure(group).is_none() { sentences.clone() } else { Vec::new() };
         Derived {
             keying: Keying { forms: forms.clone(), ..keying },
             sentences,
-            remarks: remarks.map(remark).collect(),
+            remarks: remarks.filter(|_| has_words).map(remark).collect(),
             is_complete: blind_spots.is_empty(),
         }
     }
@@ -99,12 +127,31 @@ impl Deriver {
 
     /// Derives the rules of each group. The sum of its definitions must have been computed before.
     pub(crate) async fn derive(&mut self, groups: &[(&GroupConfig, u64)]) {
-        let mut analyst = Analyst::connect(&self.url).await;
+        let (learned, declared): (Vec<_>, Vec<_>) = groups.iter().copied().partition(|(group, _)| group.is_learned());
+        let url_of_queries = self.queries.url.clone().unwrap_or_else(|| self.url.clone());
+        for (groups, url) in [(declared, self.url.clone()), (learned, url_of_queries)] {
+            if groups.first().is_some_and(|(group, _)| self.has_time_for(group)) {
+                self.derive_at(&url, &groups).await;
+            }
+        }
+    }
+
+    async fn derive_at(&mut self, url: &str, groups: &[(&GroupConfig, u64)]) {
+        let mut analyst = Analyst::connect(url).await;
         for (group, sum) in groups {
-            let walked = match &mut analyst {
+            if !self.has_time_for(group) {
+                break;
+            }
+            let began = Instant::now();
+            let mut walked = match &mut analyst {
                 Ok(analyst) => analyst.walk(group).await,
                 Err(error) => Err(error.clone()),
             };
+            if group.is_learned() {
+                self.time_for_queries = self.time_for_queries.saturating_sub(began.elapsed());
+                walked = walked
+                    .and_then(|it| self.refusal(&it).map_or(Ok(it), |reason| Err(SessionError::unfit(reason, ""))));
+            }
             let former = self.attempts.remove(&group.name).map(|attempt| attempt.analysis).unwrap_or_default();
             let (analysis, failure) = match walked {
                 Ok(walked) => (Analysis::of(group, &walked), None),
@@ -120,10 +167,29 @@ impl Deriver {
         }
     }
 
+    /// The reason why a learned query must not be cached.
+    fn refusal(&self, walked: &Walked) -> Option<String> {
+        if let Some(table) = walked.forbidden.first() {
+            return Some(format!("Forebay's login may not read {table}"));
+        }
+        let tables = || walked.uses.iter().flat_map(|usage| &usage.tables);
+        let excluded = self.queries.excluded.iter().find(|named| tables().any(|table| table.is_within(named)));
+        let count = BTreeSet::from_iter(tables().map(|table| table.full_name())).len();
+        Some(match (walked.blind_spots.first(), walked.of_session.first(), excluded) {
+            (Some(spot), ..) => format!("it uses {spot}, which no feed follows"),
+            (_, Some(cause), _) => format!("its result depends on the role or the session, because of {cause}"),
+            (.., Some(table)) => format!("it reads {table}, which --queries-exclude names"),
+            _ if count == 0 => "it reads no table".to_owned(),
+            _ if count > MAX_TABLES_OF_QUERY => format!("it reads more than {MAX_TABLES_OF_QUERY} tables"),
+            _ => return None,
+        })
+    }
+
     /// The reason why no feed can cover the group.
     pub(crate) fn obstacle(&self, group: &GroupConfig) -> Option<Fault> {
         let Attempt { analysis, failure, .. } = self.attempts.get(&group.name)?;
         let (problem, hint) = match failure {
+            Some(error) if group.is_learned() => (error.to_string(), String::new()),
             Some(SessionError::Statement { code, message, .. }) if code == NO_PRIVILEGE && message.contains("temp") => {
                 (
                     format!("the rules cannot be derived from the query: {message}"),

@@ -50,6 +50,7 @@ const OF_SESSION: [&str; 10] =
 const RELATIONS: &str = "
     SELECT coalesce(json_object_agg(c.oid, json_build_object(
         'schema', s.nspname, 'name', c.relname, 'kind', c.relkind, 'is_system', c.oid < 16384,
+        'is_forbidden', NOT pg_catalog.has_any_column_privilege(c.oid, 'SELECT'),
         'is_easy_to_follow', pg_catalog.pg_has_role(c.relowner, 'USAGE') AND c.relpersistence = 'p'
             AND EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate),
         'reads_as', CASE WHEN NOT EXISTS (SELECT FROM pg_catalog.pg_options_to_table(c.reloptions)
@@ -158,6 +159,8 @@ pub(super) struct Relation {
     /// `pg_class.relkind`.
     pub(super) kind: char,
     pub(super) is_system: bool,
+    /// True if the role of the session may read none of its columns.
+    pub(super) is_forbidden: bool,
     /// True if the role owns the table, and every feed can follow it as it is.
     pub(super) is_easy_to_follow: bool,
     /// The role whose policies apply to the tables of a view. `None` for the role of the session.

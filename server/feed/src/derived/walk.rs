@@ -62,6 +62,8 @@ pub(super) struct Walked {
     pub(super) hidden: BTreeSet<String>,
     /// The parts of the query whose results can differ between roles or sessions.
     pub(super) of_session: BTreeSet<String>,
+    /// The tables and views that the role may not read.
+    pub(super) forbidden: BTreeSet<String>,
     /// The reason why the findings are incomplete.
     failure: Option<&'static str>,
 }
@@ -180,6 +182,9 @@ impl<'t> Walk<'t> {
     }
 
     fn select(&mut self, query: &'t Tree, mut narrowed: Narrowed) -> Vec<Term> {
+        if query.has("rowMarks") {
+            self.found.of_session.insert("its locks on rows".to_owned());
+        }
         // With these, the query can return a row although no row passes its WHERE.
         if ["hasAggs", "havingQual", "groupingSets"].iter().any(|field| query.has(field)) {
             narrowed = Narrowed::default();
@@ -297,6 +302,9 @@ impl<'t> Walk<'t> {
         let Some(relation) = entry.number("relid").and_then(|oid| schema.relations.get(&oid)) else {
             return Source::Columns(self.fail("one of its tables was dropped"));
         };
+        if relation.is_forbidden && self.roles.0 == self.roles.1 {
+            self.found.forbidden.insert(relation.full_name().to_string());
+        }
         if entry.has("tablesample") {
             self.visit(entry);
             self.found.blind_spots.insert(format!("the sample of {}", relation.full_name()));

@@ -15,6 +15,11 @@ pub struct GroupMatch<'k> {
 }
 
 impl<'k> GroupMatch<'k> {
+    /// The match of a key with an array.
+    pub(crate) fn without_captures(group: GroupId, key: &'k [u8]) -> Self {
+        GroupMatch { group, captures: Captures::default(), key }
+    }
+
     /// The bytes of the capture at `index`, from 0.
     pub fn capture(&self, index: usize) -> Option<&'k [u8]> {
         self.key.get(self.captures.range(index)?)

@@ -7,6 +7,7 @@ use crate::config::fault::Fault;
 use crate::group::pattern::PatternIndex;
 use crate::group::text::quoted;
 use crate::group::{Feed, GroupConfig, MAX_GROUPS, Reads, Shape, WriteStrategy};
+use crate::learned::NAME_PREFIX;
 use crate::sql::placeholder::Query;
 
 /// The faults of groups that can be found without the databases.
@@ -63,6 +64,13 @@ pub fn conflicts_among(groups: &[GroupConfig]) -> Vec<Fault> {
         faults.push(group.fault("name", format!("there are more than {MAX_GROUPS} groups"), "combine some of them"));
     }
     for (index, group) in groups.iter().enumerate() {
+        if group.is_learned() {
+            faults.push(group.fault(
+                "name",
+                format!("names that begin with {NAME_PREFIX} are reserved"),
+                "choose another name",
+            ));
+        }
         if !names.insert(&group.name) {
             faults.push(group.fault("name", "another group has the same name", "give each group its own name"));
         }

@@ -119,6 +119,19 @@ pub struct TableName {
 }
 
 impl TableName {
+    /// Reads names with commas or blanks between them.
+    ///
+    /// # Errors
+    /// When the text has anything else.
+    pub fn list(text: &str) -> Result<Vec<TableName>, InvalidationError> {
+        let (mut reader, mut names) = (InvalidationParser { text, rest: text.char_indices().peekable() }, Vec::new());
+        while reader.next_sign().is_some() {
+            names.push(reader.table()?);
+            reader.takes(',');
+        }
+        Ok(names)
+    }
+
     /// True if this name can mean the table `full`. A name without a schema matches every schema.
     pub fn may_be(&self, full: &TableName) -> bool {
         self.name == full.name && (self.schema.is_none() || self.schema == full.schema)
@@ -168,15 +181,7 @@ impl FromStr for Invalidation {
 
     fn from_str(text: &str) -> Result<Self, InvalidationError> {
         let mut reader = InvalidationParser { text, rest: text.char_indices().peekable() };
-        let first = reader.name()?.ok_or_else(|| reader.unexpected_or(InvalidationError::NoTable))?;
-        let table = match reader.takes('.') {
-            false => TableName { schema: None, name: first },
-            true => {
-                let name = reader.name()?.ok_or_else(|| reader.unexpected_or(InvalidationError::NoTable))?;
-                TableName { schema: Some(first), name }
-            }
-        };
-        let whole = Invalidation::of(table, Vec::new());
+        let whole = Invalidation::of(reader.table()?, Vec::new());
         let read = if reader.takes('(') { reader.columns(whole)? } else { whole };
         match reader.next_sign() {
             Some((at, sign)) => Err(reader.unexpected(at, sign)),
@@ -191,6 +196,15 @@ struct InvalidationParser<'t> {
 }
 
 impl InvalidationParser<'_> {
+    fn table(&mut self) -> Result<TableName, InvalidationError> {
+        let first = self.name()?.ok_or_else(|| self.unexpected_or(InvalidationError::NoTable))?;
+        if !self.takes('.') {
+            return Ok(TableName { schema: None, name: first });
+        }
+        let name = self.name()?.ok_or_else(|| self.unexpected_or(InvalidationError::NoTable))?;
+        Ok(TableName { schema: Some(first), name })
+    }
+
     /// Reads the columns of the captures, the relevant columns, and the closing parenthesis.
     fn columns(&mut self, whole: Invalidation) -> Result<Invalidation, InvalidationError> {
         let captures = self.names(MAX_CAPTURES)?;

@@ -21,6 +21,7 @@ use super::key_types::{KeyKind, KeyTypes};
 use crate::group::dispatch::{Dispatch, GroupMatch};
 use crate::group::usage::{GroupUsage, UsageCounts};
 use crate::group::{Feed, Group, GroupConfig, GroupId, WriteStrategy};
+use crate::learned::digest::{QueryDigest, is_query_key};
 use crate::load::request::LoadRequest;
 use crate::load::shared::GroupLoad;
 use crate::rule::keying::{Derived, Keying};
@@ -28,18 +29,24 @@ use crate::status::GroupStatus;
 use crate::targets::AllowedTargets;
 use crate::write::batch::GroupWrites;
 
-/// All groups at one moment.
+/// All groups at one moment. Its lists have only the declared groups, unless their names say otherwise.
 #[derive(Debug)]
 pub struct Groups {
     version: u64,
     dispatch: Dispatch,
+    /// The learned groups come last.
     served: Vec<Arc<Served>>,
+    /// The number of declared groups.
+    declared: usize,
+    by_digest: HashMap<QueryDigest, usize>,
     by_id: HashMap<GroupId, usize>,
     by_name: HashMap<String, usize>,
     has_write_behind: bool,
     tables_without_feed: Vec<String>,
     /// For each feed, the place of the first group that uses it.
     feed_users: [Option<usize>; 3],
+    /// For each feed, true if it covers a learned group.
+    covers_queries: [bool; 3],
 }
 
 /// A group, and a number that marks the entries that it has loaded.
@@ -115,6 +122,11 @@ impl Rules {
         Rules { definition, group: Arc::new(group), unfollowed_ttl: None, is_suspended: false, derived: None }
     }
 
+    /// For a learned group: true while its feed reports all its changes. Only then does it answer.
+    pub fn is_covered(&self) -> bool {
+        self.derived.is_some()
+    }
+
     /// `None` if changes name each key of the group by its whole name.
     pub fn keying(&self) -> Option<&Keying> {
         self.derived.as_ref().map(|derived| &derived.keying).filter(|keying| !keying.is_plain())
@@ -167,12 +179,19 @@ impl Served {
 
 impl Groups {
     pub(crate) fn new(version: u64, served: Vec<Arc<Served>>) -> Self {
-        let patterns = served.iter().map(|served| (served.id, served.rules.group.key.clone()));
+        let declared = served.partition_point(|served| !served.rules.group.is_learned());
+        let digest = |place: usize| Some((QueryDigest::of_key(served[place].rules.group.key.prefix())?, place));
+        let covers_queries =
+            |feed| served[declared..].iter().any(|it| it.rules.is_covered() && it.rules.group.feed == Some(feed));
+        let patterns = served[..declared].iter().map(|served| (served.id, served.rules.group.key.clone()));
         let user_of = |feed| served.iter().position(|served| served.rules.group.change_feed() == Some(feed));
         let groups = || served.iter().map(|served| &*served.rules.group);
         let without_feed = groups().filter(|group| group.is_of_table && group.change_feed().is_none());
         Groups {
             version,
+            declared,
+            by_digest: (declared..served.len()).filter_map(digest).collect(),
+            covers_queries: [Feed::Wal, Feed::Notify, Feed::Kafka].map(covers_queries),
             by_name: groups().enumerate().map(|(place, group)| (group.name.clone(), place)).collect(),
             has_write_behind: groups().any(|group| group.write == WriteStrategy::Behind),
             tables_without_feed: without_feed.map(|group| group.name.clone()).collect(),
@@ -193,7 +212,19 @@ impl Groups {
     /// nanoseconds.
     #[inline]
     pub fn matches<'k>(&self, key: &'k [u8]) -> Option<GroupMatch<'k>> {
+        if is_query_key(key) {
+            return self.learned_of(key).map(|served| GroupMatch::without_captures(served.id, key));
+        }
         self.dispatch.find(key)
+    }
+
+    /// The rules of the learned query that has this key.
+    pub fn query_of(&self, key: &[u8]) -> Option<&Rules> {
+        self.learned_of(key).map(|served| &served.rules)
+    }
+
+    fn learned_of(&self, key: &[u8]) -> Option<&Arc<Served>> {
+        Some(&self.served[*self.by_digest.get(&QueryDigest::of_key(key)?)?])
     }
 
     /// The rules of the group of `key`.
@@ -224,7 +255,7 @@ impl Groups {
 
     /// All groups in their order, each with the types of its rows' keys, if they are known.
     pub fn with_key_types(&self) -> impl Iterator<Item = (&Group, Option<Arc<KeyTypes>>)> {
-        self.served.iter().map(|served| (&*served.rules.group, served.key_types()))
+        self.declared().map(|served| (&*served.rules.group, served.key_types()))
     }
 
     /// The sum of the counters of all groups.
@@ -258,17 +289,37 @@ impl Groups {
 
     /// All groups in their order.
     pub fn iter(&self) -> impl Iterator<Item = &Group> {
+        self.declared().map(|served| &*served.rules.group)
+    }
+
+    /// The declared groups, and then the learned ones.
+    pub fn with_learned(&self) -> impl Iterator<Item = &Group> {
         self.served.iter().map(|served| &*served.rules.group)
     }
 
-    /// The first group whose changes this feed reports.
+    /// The learned groups, each with its digest.
+    pub fn learned(&self) -> impl Iterator<Item = (QueryDigest, &Rules)> {
+        self.by_digest.iter().map(|(digest, place)| (*digest, &self.served[*place].rules))
+    }
+
+    /// The current counters of the group with this name.
+    pub fn status_of(&self, name: &str) -> Option<GroupStatus> {
+        self.named(name).map(|served| served.load.status())
+    }
+
+    /// True if this feed covers a learned group.
+    pub fn covers_queries(&self, feed: Feed) -> bool {
+        self.covers_queries[feed as usize]
+    }
+
+    /// The first group whose changes this feed reports, declared or learned.
     pub fn user_of(&self, feed: Feed) -> Option<&Group> {
         self.feed_users[feed as usize].map(|place| &*self.served[place].rules.group)
     }
 
     /// The rules of all groups in their order.
     pub fn rules(&self) -> impl Iterator<Item = &Rules> {
-        self.served.iter().map(|served| &served.rules)
+        self.declared().map(|served| &served.rules)
     }
 
     /// The names of the groups whose changes no feed reports, although they name tables.
@@ -278,13 +329,14 @@ impl Groups {
 
     /// All groups in their order, each with its current counters.
     pub fn with_status(&self) -> impl Iterator<Item = (&Group, GroupStatus)> {
-        self.served.iter().map(|served| (&*served.rules.group, served.load.status()))
+        self.declared().map(|served| (&*served.rules.group, served.load.status()))
     }
 
     pub fn len(&self) -> usize {
-        self.served.len()
+        self.declared
     }
 
+    /// True if there is no group, not even a learned one.
     pub fn is_empty(&self) -> bool {
         self.served.is_empty()
     }
@@ -292,6 +344,10 @@ impl Groups {
     /// True if any group has `write = "behind"`.
     pub fn has_write_behind(&self) -> bool {
         self.has_write_behind
+    }
+
+    fn declared(&self) -> impl Iterator<Item = &Arc<Served>> {
+        self.served[..self.declared].iter()
     }
 
     pub(crate) fn all(&self) -> &[Arc<Served>] {

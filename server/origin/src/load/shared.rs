@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use crate::group::GroupConfig;
 use crate::group::key_types::KeyTypes;
 use crate::group::usage::GroupUsage;
+use crate::learned::{is_learned_name, join_result};
 use crate::load::errors::GroupErrors;
 use crate::load::memory::LoadMemory;
 use crate::load::results::{KeyProblem, QueryLimits, largest_batch};
@@ -116,7 +117,7 @@ impl GroupLoad {
         });
         let plan = Arc::new(plan?);
         self.take_key_types(&plan);
-        let is_single = !plan.is_batched() && self.load.query.highest() > 0;
+        let is_single = !plan.is_batched() && self.load.query.highest() > 0 && !is_learned_name(&self.name);
         if is_single && !self.warned_of_single_queries.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 group = %self.name,
@@ -161,8 +162,24 @@ impl GroupLoad {
     }
 
     /// The value of a key, when all its rows are read.
-    pub(crate) fn finish(&self, value: Option<Value>, is_unfit: bool) -> Option<Value> {
-        if self.load.shape.is_array() && !is_unfit { Some(Value::json_array(value)) } else { value }
+    pub(crate) fn finish(&self, plan: &Plan, value: Option<Value>, is_unfit: bool) -> Option<Value> {
+        if !self.load.shape.is_array() || is_unfit {
+            return value;
+        }
+        Some(match (Value::json_array(value), plan) {
+            (Value::String(rows), Plan::Postgres(plan)) if self.load.has_columns => {
+                Value::String(join_result(&plan.row_description(), &rows).into())
+            }
+            (rows, _) => rows,
+        })
+    }
+
+    /// Lets the database parse the query as it is written.
+    pub(crate) async fn parse(&self, session: &mut OriginSession) -> Result<(), SessionError> {
+        match session {
+            OriginSession::Postgres(session) => session.parse(&self.load.query).await,
+            OriginSession::Sqlite(_) | OriginSession::Model(_) => Ok(()),
+        }
     }
 
     /// False if each key needs a query of its own. `None` before the first plan.
@@ -193,7 +210,11 @@ impl GroupLoad {
 
     fn known_plan(&self) -> Option<Arc<Plan>> {
         let plan = self.plan.lock();
-        plan.as_ref().filter(|(made, _)| made.elapsed() < PLAN_LIFETIME).map(|(_, plan)| Arc::clone(plan))
+        // The feed reports a new function for a learned query, whose misses can be minutes apart.
+        let is_learned = is_learned_name(&self.name);
+        let is_fresh =
+            |made: Instant| made.elapsed() < PLAN_LIFETIME || is_learned && made > *self.invalidated_at.lock();
+        plan.as_ref().filter(|(made, _)| is_fresh(*made)).map(|(_, plan)| Arc::clone(plan))
     }
 
     /// Counts an error that a caller gets.
@@ -250,7 +271,7 @@ fn load_query(group: &GroupConfig) -> Result<LoadQuery, QueryError> {
         None => None,
     };
     let query = Query::parse(group.qualified_load.as_ref().unwrap_or(&group.load))?;
-    Ok(LoadQuery { query, many, shape: group.as_, key: group.key.clone() })
+    Ok(LoadQuery { query, many, shape: group.as_, key: group.key.clone(), has_columns: group.is_learned() })
 }
 
 /// One group's counters since the start.

@@ -3,6 +3,8 @@
 
 use std::borrow::Cow;
 
+use crate::learned::digest::QueryDigest;
+
 /// The most bytes of a key that are shown, so that a message fits on a line.
 const LONGEST_KEY: usize = 120;
 
@@ -34,8 +36,11 @@ pub(crate) fn on_one_line(text: &str) -> String {
     line
 }
 
-/// A key in quotes. Invalid UTF-8 is replaced.
+/// A key in quotes. Invalid UTF-8 is replaced. The parameters of a learned query are left out.
 pub fn shown_key(key: &[u8]) -> String {
+    if let Some(digest) = QueryDigest::of_key(key) {
+        return format!("of the query {digest}");
+    }
     match key.get(..LONGEST_KEY) {
         Some(beginning) if key.len() > LONGEST_KEY => {
             format!("{:?} and {} more bytes", String::from_utf8_lossy(beginning), key.len() - LONGEST_KEY)

@@ -23,6 +23,7 @@ use crate::load::batch::{Arrivals, BatchLimits, Batcher, Loader};
 use crate::load::shared::GroupLoad;
 use crate::rule::keying::{DerivedGroups, Keying};
 use crate::targets::AllowedTargets;
+use crate::targets::Targets;
 use crate::write::batch::GroupWrites;
 
 /// The tasks that turn loads into queries ([`Batcher`]), and the state for changing the groups. A
@@ -40,7 +41,7 @@ pub(super) struct Batchers {
 }
 
 impl Origin {
-    /// Replaces all groups at once. A group with the same definition keeps its id, plan and
+    /// Replaces all groups at once. Learned ones come last. A group with the same definition keeps its id, plan and
     /// counters. Loads under way for removed groups end as usual. So before a caller stores a
     /// result, it must ask [`Origin::rules`] if the group is still valid.
     ///
@@ -49,7 +50,7 @@ impl Origin {
     /// in use.
     pub fn replace(&self, groups: Vec<GroupConfig>, version: u64) -> BoxFuture<'_, Result<(), Vec<Fault>>> {
         async move {
-            let faults = faults_of(&self.config, &groups);
+            let faults = faults_of(&self.config, &groups[..groups.partition_point(|group| !group.is_learned())]);
             if !faults.is_empty() {
                 return Err(faults);
             }
@@ -125,7 +126,7 @@ impl Origin {
         let are_paused = self.are_feeds_paused.load(Relaxed);
         let is_kept = |group: &&GroupConfig| !are_paused || group.change_feed() == Some(Feed::Kafka);
         let groups = self.groups.load();
-        let has_feed = groups.iter().any(|group| matches!(group.change_feed(), Some(Feed::Wal | Feed::Notify)));
+        let has_feed = groups.with_learned().any(|group| matches!(group.change_feed(), Some(Feed::Wal | Feed::Notify)));
         let policy = if has_feed && !are_paused {
             ReturnPolicy::AfterFeeds
         } else if has_feed || self.writes.load(Relaxed) {
@@ -133,9 +134,10 @@ impl Origin {
         } else {
             ReturnPolicy::Always
         };
-        self.endpoint_of_loads().set_return_policy(policy);
-        self.endpoint_of_feeds().set_return_policy(policy);
-        self.current_groups.send_replace(Arc::new(groups.iter().filter(is_kept).cloned().collect()));
+        for endpoint in self.endpoints_of_loads().chain([self.endpoint_of_feeds()]) {
+            endpoint.set_return_policy(policy);
+        }
+        self.current_groups.send_replace(Arc::new(groups.with_learned().filter(is_kept).cloned().collect()));
     }
 
     fn serve(
@@ -145,12 +147,13 @@ impl Origin {
         load: Arc<GroupLoad>,
         writes: Option<Arc<GroupWrites>>,
     ) -> Served {
-        let queue = self.start_batcher(batchers, &load, AllowedTargets::All);
-        let primary_queue = match self.targets.len() {
-            1 => Arc::clone(&queue),
-            _ => self.start_batcher(batchers, &load, AllowedTargets::Primary),
-        };
         let rules = self.rules_of(batchers, group);
+        let targets = self.targets_of(&rules);
+        let queue = self.start_batcher(batchers, &load, targets, AllowedTargets::All);
+        let primary_queue = match targets.len() {
+            1 => Arc::clone(&queue),
+            _ => self.start_batcher(batchers, &load, targets, AllowedTargets::Primary),
+        };
         let id = batchers.new_id();
         Served { id, first_id: id, rules, load, writes, queue, primary_queue }
     }
@@ -197,12 +200,18 @@ impl Origin {
     }
 
     /// Starts a batcher for a group, and returns its queue.
-    fn start_batcher(&self, batchers: &mut Batchers, load: &Arc<GroupLoad>, allowed: AllowedTargets) -> Arc<Queue> {
+    fn start_batcher(
+        &self,
+        batchers: &mut Batchers,
+        load: &Arc<GroupLoad>,
+        targets: &Arc<Targets>,
+        allowed: AllowedTargets,
+    ) -> Arc<Queue> {
         let OriginConfig { batch_max, load_timeout, max_waiting_loads, max_connections, .. } = self.config;
         // The limit on waiting loads is for all groups together, so no queue can have more.
         let (sender, queue) = mpsc::channel(max_waiting_loads);
         let limits = BatchLimits { max_keys: batch_max, load_timeout, max_connections };
-        let loader = Loader::new(Arc::clone(load), Arc::clone(&self.targets), limits, allowed);
+        let loader = Loader::new(Arc::clone(load), Arc::clone(targets), limits, allowed);
         let batcher = Batcher { arrivals: Arrivals::new(queue), window: self.window.clone() };
         batchers.tasks.spawn(forebay_inline::task(async move { batcher.run(&loader).await }));
         Arc::new(Queue::new(sender))
@@ -223,7 +232,7 @@ impl Origin {
         let is_same = |batchers: &Batchers, name: &str| {
             former.get(name).copied().unwrap_or_default() == batchers.generation(name)
         };
-        if before.iter().all(|group| is_same(&batchers, &group.name)) {
+        if before.with_learned().all(|group| is_same(&batchers, &group.name)) {
             return false;
         }
         before_loads();

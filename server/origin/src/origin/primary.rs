@@ -30,7 +30,9 @@ impl Origin {
     /// the server before it at once, without waiting for a login of its own.
     pub fn set_followed_server(&self, server: Option<ServerId>) {
         self.feed_endpoint.set_followed(server.clone());
-        self.targets.primary().set_followed(server);
+        for endpoint in self.endpoints_of_loads() {
+            endpoint.set_followed(server.clone());
+        }
     }
 
     pub fn followed_server(&self) -> Option<ServerId> {
@@ -39,12 +41,16 @@ impl Origin {
 
     /// True if this node's loads reach another server than the feeds.
     pub fn loads_are_unfollowed(&self) -> bool {
-        self.targets.primary().is_unfollowed()
+        self.endpoints_of_loads().any(|endpoint| endpoint.is_unfollowed())
     }
 
     /// Signals that loads can have other results, because their sessions have new settings.
-    pub fn watch_settings(&self) -> watch::Receiver<()> {
-        self.targets.primary().watch_settings()
+    pub fn watch_settings(&self) -> Vec<watch::Receiver<()>> {
+        self.endpoints_of_loads().map(|endpoint| endpoint.watch_settings()).collect()
+    }
+
+    pub(super) fn endpoints_of_loads(&self) -> impl Iterator<Item = &Arc<Endpoint>> {
+        [self.endpoint_of_loads()].into_iter().chain(self.endpoint_of_queries())
     }
 }
 

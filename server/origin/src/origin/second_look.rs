@@ -16,11 +16,13 @@ use crate::load::{TargetId, Value};
 use crate::session::{LoadQuery, MatchedKey, OriginSession, SessionError};
 use crate::sql::placeholder::Query;
 use crate::targets::TRUSTED_SERVER;
+use crate::targets::Targets;
 
 /// The connection of an audit. It is opened by the first load, and keeps no prepared statement.
 #[derive(Debug, Default)]
 pub struct SecondLook {
-    session: Option<(OriginSession, Generation)>,
+    /// The second one has the login of `--queries-origin`.
+    sessions: [Option<(OriginSession, Generation)>; 2],
     /// The time of its logins and queries.
     pub took: Duration,
 }
@@ -54,7 +56,7 @@ impl SecondLook {
 
     pub fn close(&mut self) -> BoxFuture<'_, ()> {
         async move {
-            if let Some((session, _)) = self.session.take() {
+            for (session, _) in std::mem::take(&mut self.sessions).into_iter().flatten() {
                 session.close().await;
             }
         }
@@ -72,14 +74,14 @@ impl SecondLook {
         loaded.unwrap_or(Err(SessionError::TooSlow)).map_err(|error| error.to_string())
     }
 
-    async fn connect(&mut self, origin: &Origin) -> Result<(OriginSession, Generation), SessionError> {
-        if let Some((session, generation)) = self.session.take() {
-            origin.targets.primary().recent_probe(TRUSTED_SERVER).await;
-            if generation == origin.targets.primary().generation() {
+    async fn connect(&mut self, targets: &Targets, place: usize) -> Result<(OriginSession, Generation), SessionError> {
+        if let Some((session, generation)) = self.sessions[place].take() {
+            targets.primary().recent_probe(TRUSTED_SERVER).await;
+            if generation == targets.primary().generation() {
                 return Ok((session, generation));
             }
         }
-        let (session, generation) = origin.targets.target(TargetId(0)).log_in().await?;
+        let (session, generation) = targets.target(TargetId(0)).log_in().await?;
         Ok((session.into_read_only().await?, generation))
     }
 
@@ -91,12 +93,15 @@ impl SecondLook {
         other: Option<&Query>,
     ) -> Result<Option<Value>, SessionError> {
         let Some(captures) = served.rules.group.key.matches(key) else { return Ok(None) };
-        let (mut session, generation) = self.connect(origin).await?;
+        let targets = origin.targets_of(&served.rules);
+        let place = usize::from(!Arc::ptr_eq(targets, &origin.targets));
+        let (mut session, generation) = self.connect(targets, place).await?;
         let (key, load) = (MatchedKey { key: key.clone(), captures }, &served.load);
         let plan = match other {
             Some(query) => {
                 let key = served.rules.group.key.clone();
-                let query = LoadQuery { query: query.clone(), many: None, shape: Shape::String, key };
+                let query =
+                    LoadQuery { query: query.clone(), many: None, shape: Shape::String, key, has_columns: false };
                 Arc::new(session.plan(&query).await.map_err(|(_, error)| error)?)
             }
             None => load.plan_for(&mut session, &[&key]).await?,
@@ -105,10 +110,10 @@ impl SecondLook {
         if plan.accepts(&key) {
             session.load(&plan, &[&key], &mut results).await?;
         }
-        self.session = Some((session, generation));
+        self.sessions[place] = Some((session, generation));
         match results.keys.remove(0) {
             Ok(found) if other.is_some() => Ok(found.value),
-            Ok(found) => Ok(load.finish(found.value, found.is_unfit || !plan.accepts(&key))),
+            Ok(found) => Ok(load.finish(&plan, found.value, found.is_unfit || !plan.accepts(&key))),
             Err(problem) => Err(SessionError::unfit(load.key_error(problem).reason(), "")),
         }
     }

@@ -54,6 +54,13 @@ pub(super) struct Signature {
 
 impl PostgresSession {
     pub(super) async fn signature(&mut self, query: &Query) -> Result<Signature, SessionError> {
+        let mut signature = self.detailed_signature(query).await?;
+        signature.description.details.clear();
+        Ok(signature)
+    }
+
+    /// A signature that also changes with the tables and the modifiers of the columns.
+    pub(super) async fn detailed_signature(&mut self, query: &Query) -> Result<Signature, SessionError> {
         let used = query.used();
         let sql = query.replace(|number| format!("${}", place_among(&used, number)));
         let description = self.describe(&sql).await?;
@@ -67,7 +74,15 @@ impl PostgresSession {
 
     /// True if the statement still has the same parameters and columns.
     pub(super) async fn is_current(&mut self, signature: &Signature) -> Result<bool, SessionError> {
-        Ok(self.describe(&signature.sql).await? == signature.description)
+        Ok(signature.matches(&self.describe(&signature.sql).await?))
+    }
+
+    /// Fails unless Postgres can analyse the query, and finds all its parameters.
+    pub(crate) async fn parse(&mut self, query: &Query) -> Result<(), SessionError> {
+        let found = self.describe(&query.replace(|number| format!("${number}"))).await?.parameters.len();
+        (found == query.highest())
+            .then_some(())
+            .ok_or_else(|| SessionError::unfit("Postgres finds other parameters in it", ""))
     }
 
     /// Lets the database check a statement.
@@ -106,6 +121,15 @@ impl PostgresSession {
             // A type was dropped after the statement was described.
             _ => Err(SessionError::outdated()),
         }
+    }
+}
+
+impl Signature {
+    pub(super) fn matches(&self, other: &Description) -> bool {
+        let Description { parameters, columns, details } = &self.description;
+        *parameters == other.parameters
+            && *columns == other.columns
+            && (details.is_empty() || *details == other.details)
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use fallible_iterator::FallibleIterator;
 use postgres_protocol::IsNull;
+use postgres_protocol::message::backend::Field;
 use postgres_protocol::message::backend::{DataRowBody, Message};
 use postgres_protocol::message::frontend;
 use smallvec::SmallVec;
@@ -47,12 +48,15 @@ pub(super) enum Step<'s> {
 }
 
 /// The parameters and the columns of a statement.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, Hash)]
 pub(super) struct Description {
     /// The oid of each parameter's type.
     pub(super) parameters: Vec<u32>,
     /// The name of each column, and the oid of its type.
     pub(super) columns: Vec<(String, u32)>,
+    /// The table, the column's number, the size and the modifier of each column. Empty in a signature
+    /// that does not depend on them, because the oids of tables can differ between servers.
+    pub(super) details: Vec<(u32, i16, i16, i32)>,
 }
 
 /// A part of the answer to an exchange.
@@ -120,7 +124,7 @@ impl PostgresSession {
     }
 
     /// The rows of one statement.
-    pub(super) async fn rows(&mut self, sql: &str, arguments: &[Bytes]) -> Result<Vec<Vec<String>>, SessionError> {
+    pub(crate) async fn rows(&mut self, sql: &str, arguments: &[Bytes]) -> Result<Vec<Vec<String>>, SessionError> {
         Ok(self.exchange(&[Step::RunOnce(sql, arguments)]).await?.pop().unwrap_or_default().rows)
     }
 
@@ -159,8 +163,7 @@ impl PostgresSession {
                 progress.parameters = body.parameters().collect()?;
                 Reply::Other
             }
-            Message::RowDescription(body) => progress
-                .described(body.fields().map(|field| Ok((field.name().to_owned(), field.type_oid()))).collect()?),
+            Message::RowDescription(body) => progress.described(body.fields().collect()?),
             Message::NoData => progress.described(Vec::new()),
             Message::ReadyForQuery(_) => {
                 self.end();
@@ -282,8 +285,15 @@ impl Default for Progress {
 }
 
 impl Progress {
-    fn described(&mut self, columns: Vec<(String, u32)>) -> Reply {
-        Reply::Described(Description { parameters: std::mem::take(&mut self.parameters), columns })
+    fn described(&mut self, fields: Vec<Field<'_>>) -> Reply {
+        Reply::Described(Description {
+            parameters: std::mem::take(&mut self.parameters),
+            columns: fields.iter().map(|field| (field.name().to_owned(), field.type_oid())).collect(),
+            details: fields
+                .iter()
+                .map(|it| (it.table_oid(), it.column_id(), it.type_size(), it.type_modifier()))
+                .collect(),
+        })
     }
 }
 

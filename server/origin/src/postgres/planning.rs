@@ -22,7 +22,12 @@ impl PostgresSession {
     pub(crate) async fn plan(&mut self, queries: &LoadQuery) -> Result<PostgresPlan, SettingError> {
         let mut attempts = 1..ATTEMPTS;
         loop {
-            let signature = self.signature(&queries.query).await.map_err(of_load)?;
+            let signature = if queries.has_columns {
+                self.detailed_signature(&queries.query).await
+            } else {
+                self.signature(&queries.query).await
+            };
+            let signature = signature.map_err(of_load)?;
             let plan = self.plan_with(queries, signature.clone()).await;
             let has_answered = !matches!(plan, Err((_, SessionError::Unreachable(_) | SessionError::TooSlow)));
             // Each question is a transaction of its own, so the answers may be about two schemas.
@@ -116,6 +121,15 @@ impl PostgresSession {
 }
 
 impl PostgresPlan {
+    /// The columns as `FOREBAY.QUERY` returns them.
+    pub(crate) fn row_description(&self) -> String {
+        let description = &self.load.signature.description;
+        let columns = description.columns.iter().zip(&description.details);
+        let columns =
+            columns.map(|((name, of), (table, number, size, modifier))| (name, table, number, of, size, modifier));
+        serde_json::to_string(&Vec::from_iter(columns)).unwrap_or_default()
+    }
+
     /// The columns of `load`.
     pub(crate) fn columns(&self) -> Vec<LoadedColumn> {
         columns::loaded(self.load.shape, &self.load.columns)

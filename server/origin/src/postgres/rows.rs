@@ -58,7 +58,7 @@ impl<'p> RowReader<'p> {
     /// Compares the description of the next query with the plan's.
     pub(super) fn compare(&mut self, description: &Description) {
         let planned = self.undescribed.split_off_first();
-        self.is_outdated |= planned.is_none_or(|planned| planned.description != *description);
+        self.is_outdated |= planned.is_none_or(|planned| !planned.matches(description));
     }
 
     /// The error of the statement, unless an outdated plan may be its cause.

@@ -176,7 +176,7 @@ impl Scanner<'_> {
         let (length, kind) = match first {
             c if c.is_whitespace() => (c.len_utf8(), Kind::Blank),
             ';' => (1, Kind::Semicolon),
-            '-' if rest.starts_with("--") => (rest.find('\n').unwrap_or(rest.len()), Kind::Blank),
+            '-' if rest.starts_with("--") => (rest.find(['\n', '\r']).unwrap_or(rest.len()), Kind::Blank),
             '/' if rest.starts_with("/*") => (self.block_comment()?, Kind::Blank),
             '\'' => (self.quoted('\'', "string", false)?, Kind::Other),
             '"' => (self.quoted('"', "quoted name", false)?, Kind::Other),

@@ -15,6 +15,7 @@ use tracing::debug;
 use super::announcing;
 use crate::cache::freshness::sweep;
 use crate::cache::groups::Follower;
+use crate::cache::queries;
 use crate::command::acl;
 use crate::core::roles::Role;
 use crate::engine::replica_host::ReplicationHost;
@@ -54,6 +55,7 @@ pub async fn follow(
         // This comes before the roles, so that the node serves its new slots by this state's
         // groups.
         groups.take(&state).await;
+        queries::agreed::follow(&node.cache, &state).await;
         if let Some(number) = number {
             groups.take_file(&state, number).await;
             node.cache.groups.foreign.follow(&state, number);

@@ -127,7 +127,13 @@ impl Config {
     /// Warnings about open ports and about ignored variables. They do not prevent a start.
     pub fn risks(&self) -> Vec<Fault> {
         let ports = self.risk_of_client_ports().into_iter().chain(self.risk_of_peer_ports());
-        ports.chain(self.ignored_variables.iter().cloned()).collect()
+        ports.chain(self.risk_of_queries()).chain(self.ignored_variables.iter().cloned()).collect()
+    }
+
+    fn risk_of_queries(&self) -> Option<Fault> {
+        let problem = "clients of FOREBAY.QUERY can read every table that the login of --origin can read";
+        let hint = "give --queries-origin with a login that may read only the tables to cache";
+        self.origin.as_ref()?.queries.as_ref()?.url.is_none().then(|| Fault::unplaced("--queries", problem, hint))
     }
 
     fn risk_of_client_ports(&self) -> Option<Fault> {

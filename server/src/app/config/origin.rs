@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use forebay_advisor::TableSelection;
 use forebay_origin::{Fault, GroupConfig, GroupsFile, OriginConfig, read_groups_file};
+use forebay_origin::{QueriesConfig, TableName};
 
 use super::kafka::read_kafka;
 use super::origin_url::{with_default_user, with_password_file};
@@ -30,6 +31,8 @@ pub(super) fn read_origin(reader: &mut SettingsReader<'_>) -> Option<OriginConfi
     let mut origin = OriginConfig::new(url.unwrap_or_default());
     origin.replicas = replicas;
     origin.feed_origin = feed_origin;
+    let queries_origin = reader.optional("queries-origin", parse::origin_url).map(complete);
+    origin.queries = read_queries(reader, queries_origin, !origin.url.is_empty());
     origin.max_connections = reader.value("origin-pool-size", parse::at_least_one);
     origin.load_timeout = reader.value("origin-load-timeout", parse::time_above_zero);
     origin.batch_window = reader.value("origin-batch-window", parse::time);
@@ -54,6 +57,21 @@ pub(super) fn read_origin(reader: &mut SettingsReader<'_>) -> Option<OriginConfi
         );
     }
     (!origin.url.is_empty()).then_some(origin)
+}
+
+fn read_queries(reader: &mut SettingsReader<'_>, url: Option<String>, has_origin: bool) -> Option<QueriesConfig> {
+    // Joined again, because the environment's value was split at blanks, and a quoted name can contain blanks.
+    let names = reader.all("queries-exclude", parse::text).join(" ");
+    let excluded = TableName::list(&names).unwrap_or_else(|error| {
+        reader
+            .refuse("queries-exclude", Complaint::new(error.to_string(), "write names such as sessions,audit.events"));
+        Vec::new()
+    });
+    let is_on = reader.value("queries", parse::switch);
+    if is_on && !has_origin {
+        reader.refuse("queries", Complaint::new("no database is given for the queries", "give --origin postgres://…"));
+    }
+    is_on.then_some(QueriesConfig { url, excluded })
 }
 
 /// The groups of the configuration file, then those of the groups file, and the warnings about

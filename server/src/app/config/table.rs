@@ -397,6 +397,32 @@ static SETTINGS: &[Setting] = &[
     .of_nodes(NO_LOADS),
     Setting::new(
         Topic::Origin,
+        "queries",
+        "",
+        "false",
+        "Learn and cache the SQL queries that adapters send by FOREBAY.QUERY",
+    )
+    .of_nodes(NO_LOADS),
+    Setting::new(
+        Topic::Origin,
+        "queries-origin",
+        "URL",
+        "",
+        "The origin's direct URL with a login that may only read, for all SQL of --queries; without it, --origin",
+    )
+    .of_nodes(NO_LOADS).secret(),
+    Setting::new(Topic::Origin, "queries-origin-file", "FILE", "", "A file with the value of --queries-origin").of_nodes(NO_LOADS),
+    Setting::new(
+        Topic::Origin,
+        "queries-exclude",
+        "TABLES",
+        "",
+        "Cache no query that reads one of these tables, such as sessions,audit.events",
+    )
+    .repeating()
+    .of_nodes(NO_LOADS),
+    Setting::new(
+        Topic::Origin,
         "groups",
         "FILE",
         "",
@@ -469,8 +495,8 @@ static SETTINGS: &[Setting] = &[
         "feed",
         "FEED",
         "auto",
-        "The change feed of --tables: auto (the best one that Postgres allows) or notify (triggers, also in an SQLite \
-         file)",
+        "The change feed of --tables and --queries: auto (the best one that Postgres allows) or notify (triggers, also \
+         in an SQLite file)",
     )
     .of_nodes(NO_LOADS),
     Setting::new(

@@ -82,7 +82,9 @@ impl CommitLog {
 impl AppliedCommit {
     pub fn add_keys(&mut self, keys: &[Bytes], removed: u64) {
         let room = NAMED_KEYS_OF_BATCH.min(NAMED_KEYS - self.keys.len());
-        self.keys.extend(keys.iter().take(room).map(|key| JsonText::key(key)));
+        self.keys.extend(
+            keys.iter().filter(|key| !forebay_origin::is_query_key(key)).take(room).map(|key| JsonText::key(key)),
+        );
         self.changed += keys.len() as u64;
         self.removed += removed;
     }

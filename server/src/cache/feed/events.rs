@@ -17,6 +17,7 @@ use forebay_cluster::Standing;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, Fact, StateChange as Agreed, Subject};
 use forebay_feed::{Barrier, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Visibility};
+use forebay_origin::is_learned_name;
 use forebay_origin::{DerivedGroups, Feed, Unfollowed, Xid};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
@@ -44,6 +45,7 @@ pub(crate) struct EventHandler {
     visibility: Option<Visibility>,
     /// Runs the reverse queries. `None` unless the origin is Postgres.
     lookups: Option<Lookups>,
+    lookups_of_queries: Option<Lookups>,
     reports: Semaphore,
     rosters: rosters::Rosters,
     confirmed: lost_slots::Confirmed,
@@ -93,6 +95,7 @@ impl EventHandler {
             driver: driver.clone(),
             visibility: driver.cache.origin.as_deref().and_then(Visibility::of),
             lookups: driver.cache.origin.as_deref().and_then(Lookups::of),
+            lookups_of_queries: driver.cache.origin.as_deref().and_then(Lookups::of_queries),
             reports: Semaphore::new(MAX_REPORTS),
             rosters: Default::default(),
             confirmed: Default::default(),
@@ -182,6 +185,7 @@ impl EventHandler {
                 FeedEvent::Gap(Gap { groups, reason, memory, position, is_expected, .. }) => {
                     let feed_name = feed.as_str();
                     match is_expected {
+                        true if groups.iter().all(|group| is_learned_name(group)) => {}
                         true => info!(
                             feed = feed_name,
                             ?groups,
@@ -284,6 +288,10 @@ impl EventHandler {
             next.groups.extend(origin.groups().unfollowed().filter(|_| server.former.is_some()).map(str::to_owned));
             next.server = Some(server);
         }
+        if let Some(groups) = self.driver.cache.origin.as_ref().map(|origin| origin.groups()) {
+            // A query that has left never returns under its name, and needs no counter in the cluster's state.
+            next.groups.retain(|name| !is_learned_name(name) || groups.rules_named(name).is_some());
+        }
         let invalidated = next.groups.clone();
         match self.driver.cache.core.member() {
             Some(member) => self.agree(&member.membership, next).await,
@@ -344,7 +352,7 @@ impl EventHandler {
     fn room_for(&self, membership: &Membership, groups: &[String]) -> Option<Fact> {
         let state = Arc::clone(&membership.state().borrow());
         let served = self.driver.cache.origin.as_ref()?.groups();
-        let names: BTreeSet<&str> = served.iter().map(|group| &*group.name).collect();
+        let names: BTreeSet<&str> = served.with_learned().map(|group| &*group.name).collect();
         state.facts().room_for(groups, |group| names.contains(group))
     }
 

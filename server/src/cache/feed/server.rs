@@ -12,6 +12,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use forebay_cluster::state::StateChange;
+use futures_util::future::select_all;
 use tracing::info;
 
 use crate::cache::groups::feed_facts::ServerChange;
@@ -33,9 +34,10 @@ pub(super) fn change(cache: &Cache) -> Option<ServerChange> {
 pub async fn watch_settings(cache: Arc<Cache>) -> Infallible {
     let Some(origin) = &cache.origin else { return std::future::pending().await };
     let mut changes = origin.watch_settings();
-    while changes.changed().await.is_ok() {
+    while select_all(changes.iter_mut().map(|it| Box::pin(it.changed()))).await.0.is_ok() {
         let followed = origin.groups();
-        let names = followed.iter().filter(|group| group.change_feed().is_some()).map(|group| group.name.clone());
+        let names =
+            followed.with_learned().filter(|group| group.change_feed().is_some()).map(|group| group.name.clone());
         match cache.core.member() {
             Some(member) => drop(member.membership.see_through(StateChange::invalidate(names.collect())).await),
             None => groups::invalidate_alone(&cache, &names.collect()).await,

@@ -150,5 +150,6 @@ impl<'n> Audit<'n> {
 /// barriers.
 fn feed_of(rules: &Rules) -> Option<Feed> {
     let is_complete = rules.group.ttl.is_none() || rules.derived.as_ref().is_some_and(|derived| derived.is_complete);
-    rules.group.change_feed().filter(|feed| *feed != Feed::Kafka && is_complete)
+    let is_refused = rules.group.is_learned() && !rules.is_covered();
+    rules.group.change_feed().filter(|feed| *feed != Feed::Kafka && is_complete && !is_refused)
 }

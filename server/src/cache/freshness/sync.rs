@@ -97,7 +97,7 @@ fn ask_leader(cache: &Cache, scope: Scope) -> Option<PeerCall> {
 
 /// While the cluster has no feed leader, a frontend asks any owner, which knows whether there are
 /// feeds at all.
-pub(super) fn call_leader(cache: &Cache, request: &[u8]) -> Option<PeerCall> {
+pub(in crate::cache) fn call_leader(cache: &Cache, request: &[u8]) -> Option<PeerCall> {
     let (cluster, topology) = (cache.core.cluster.as_ref()?, cache.core.topology.load());
     let leader = cluster.state().borrow().feed_leader().and_then(|number| topology.node(number));
     let asked = leader.or_else(|| topology.owner_of(0)).filter(|asked| Some(asked.number) != topology.number_here())?;

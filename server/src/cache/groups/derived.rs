@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use forebay_cluster::state::{ClusterState, Fact, Subject};
+use forebay_origin::is_learned_name;
 use forebay_origin::{Derived, DerivedGroups, Feed};
 
 /// The most bytes of the rules in words. A fact has at most 1 MiB.
@@ -42,8 +43,12 @@ pub(crate) fn fitting(mut groups: Arc<DerivedGroups>) -> Arc<DerivedGroups> {
     groups
 }
 
-/// The groups whose keying differs.
+/// The groups whose keying differs, and the learned queries that the feed has begun or ceased to cover.
 pub(crate) fn rekeyed(before: &DerivedGroups, after: &DerivedGroups) -> BTreeSet<String> {
-    let keying = |groups: &DerivedGroups, group| groups.get(group).map(|it| it.keying.clone()).unwrap_or_default();
-    before.keys().chain(after.keys()).filter(|group| keying(before, *group) != keying(after, *group)).cloned().collect()
+    let keying =
+        |groups: &DerivedGroups, group: &str| groups.get(group).map(|it| it.keying.clone()).unwrap_or_default();
+    let has_other_coverage =
+        |group: &str| is_learned_name(group) && before.contains_key(group) != after.contains_key(group);
+    let is_rekeyed = |group: &&String| keying(before, group) != keying(after, group) || has_other_coverage(group);
+    before.keys().chain(after.keys()).filter(is_rekeyed).cloned().collect()
 }

@@ -168,7 +168,7 @@ impl Follower {
 /// All slots are marked before the new groups are visible, so that a client that has seen their
 /// version gets no value of a former definition. The slots are marked again afterwards, because a
 /// search that has begun under the former groups has kept their entries.
-pub(super) async fn replace(cache: &Cache, origin: &Origin, sources: &Sources) -> Result<(), Vec<Fault>> {
+pub(in crate::cache) async fn replace(cache: &Cache, origin: &Origin, sources: &Sources) -> Result<(), Vec<Fault>> {
     let _change = cache.groups.invalidated.keep_marks();
     revalidate_all(cache);
     origin.replace(sources.groups(), sources.version).await?;

@@ -334,6 +334,12 @@ impl Spec {
         if self.code.is_some() { self.flags - Flags::WRITE } else { self.flags }
     }
 
+    /// False if the key belongs to a learned query, and the command does not.
+    #[inline]
+    pub fn may_use(&self, key: &[u8]) -> bool {
+        !forebay_origin::is_query_key(key) || self.flags.contains(Flags::OF_QUERIES)
+    }
+
     /// True if a missing key is loaded for this request.
     #[inline]
     pub fn loads(&self, args: Args<'_>) -> bool {
@@ -421,8 +427,10 @@ impl Spec {
     /// True if a replica with the owner's entries gives the owner's reply. A command with several
     /// keys must work across owners, too, or else its errors would depend on the leases.
     pub fn reads_replicas(&self) -> bool {
-        let needs_owner = Flags::OTHER_KEYS | Flags::MAY_REPLICATE | Flags::INTERNAL | Flags::AT_OWNER;
+        let needs_owner = Flags::OTHER_KEYS | Flags::MAY_REPLICATE | Flags::AT_OWNER;
+        let is_for_clients = !self.flags.contains(Flags::INTERNAL) || self.flags.contains(Flags::OF_QUERIES);
         self.flags.contains(Flags::READONLY)
+            && is_for_clients
             && !self.flags.intersects(needs_owner)
             && (self.has_one_key() || self.split.is_some())
             && !self.tips.contains(&"nondeterministic_output")

@@ -2,6 +2,7 @@
 //! a client that asks all nodes would get every key several times.
 
 use forebay_cluster::SLOT_COUNT;
+use forebay_origin::is_query_key;
 use forebay_store::{Presence, SlotCursor};
 
 use crate::base::error::CommandError;
@@ -39,7 +40,7 @@ fn keys(call: &Call<'_>, slot: u16, limit: usize) -> Vec<Vec<u8>> {
     let mut keyspace = call.node.store.lock(slot, call.now);
     let mut names = Vec::new();
     keyspace.visit_slot(slot, SlotCursor::default(), &mut |stored| {
-        if stored.db() == 0 {
+        if stored.db() == 0 && !is_query_key(stored.key()) {
             names.push(stored.key().to_vec());
         }
         // The databases are visited in order, so the visit ends after database 0.

@@ -5,6 +5,7 @@
 use std::sync::LazyLock;
 
 use forebay_cluster::SLOT_COUNT;
+use forebay_origin::is_query_key;
 use forebay_resp::{Reply, format_double};
 use forebay_store::{Keyspace, ObjectType};
 
@@ -115,7 +116,7 @@ fn scan_own(call: &mut Call<'_>) -> Result<Flow, CommandError> {
                 break;
             }
             let visit = &mut |key: &[u8], object_type| {
-                if filter.admits_type(object_type) && filter.pattern.matches(key) {
+                if filter.admits_type(object_type) && filter.pattern.matches(key) && !is_query_key(key) {
                     found.push(key);
                 }
             };

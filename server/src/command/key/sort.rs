@@ -293,7 +293,7 @@ fn look_up(call: &Call<'_>, keyspace: &mut Keyspace<'_>, pattern: &[u8], element
         Some(at) => (&rest[..at], Some(&rest[at + 2..])),
         None => (rest, None),
     };
-    let name = [prefix, element, suffix].concat();
+    let name = Some([prefix, element, suffix].concat()).filter(|name| call.command.spec.may_use(name))?;
     let key = call.node.store.key(call.session.db, forebay_cluster::slot_of(&name), &name);
     match (keyspace.read(&key)?, field) {
         (ValueRef::Hash(hash), Some(field)) => hash.get(field).map(<[u8]>::to_vec),

@@ -205,7 +205,9 @@ impl<'h> Records<'h> {
         let is_of_database =
             |groups: &Arc<Groups>| belongs_to_the_database(self.snapshots, groups, saved.db, saved.key());
         if saved.entry().fill().is_some() || self.groups.as_ref().is_some_and(is_of_database) {
-            self.names.add(saved.key(), saved.rank());
+            if !forebay_origin::is_query_key(saved.key()) {
+                self.names.add(saved.key(), saved.rank());
+            }
             return false;
         }
         if self.db.replace(saved.db) != Some(saved.db) {

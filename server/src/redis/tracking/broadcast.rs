@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use forebay_origin::is_query_key;
 
 use crate::redis::clients::id::ClientId;
 
@@ -27,7 +28,7 @@ impl Prefixes {
     /// The connections that get an invalidation for the key, each with its matching prefix. The
     /// prefixes of one connection do not overlap, so no connection is listed twice.
     pub(crate) fn of(&self, key: &[u8]) -> Vec<(Bytes, ClientId)> {
-        let named = self.0.iter().filter(|(prefix, _)| key.starts_with(prefix));
+        let named = self.0.iter().filter(|(prefix, _)| key.starts_with(prefix) && !is_query_key(key));
         named.flat_map(|(prefix, clients)| clients.iter().map(|client| (prefix.clone(), *client))).collect()
     }
 

@@ -225,7 +225,7 @@ impl Loader {
             match result {
                 Ok(Found { snapshot: None, is_unfit: true, .. }) => self.answer_absent(query, index),
                 Ok(Found { value, snapshot, is_unfit }) => {
-                    let value = self.group.finish(value, is_unfit);
+                    let value = self.group.finish(&plan, value, is_unfit);
                     let is_other_spelling = plan.is_other_spelling(query.batch.key(index));
                     self.answer(
                         query.batch,

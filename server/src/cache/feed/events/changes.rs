@@ -4,10 +4,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::levels;
 use forebay_feed::{Affected, AffectedKeys, FeedChange, Seen};
+use forebay_origin::is_learned_name;
 use forebay_origin::{Feed, Lookup, Xid, is_plain_part};
 use forebay_resp::{bulks, take_number};
 use futures_util::future::join_all;
@@ -24,6 +26,9 @@ use crate::redis::pubsub::changes as announce;
 
 /// The most keys or parts in one request.
 const KEYS_OF_REQUEST: usize = 256;
+
+/// A learned query is dropped if its reverse query fails after this long, because barriers wait for it.
+const SLOW_LOOKUP: Duration = Duration::from_millis(500);
 
 /// The argument for a transaction or a time that is not known.
 const UNKNOWN: &str = "-";
@@ -112,7 +117,8 @@ impl EventHandler {
             applied: Mutex::default(),
         };
         let mut rest = Vec::new();
-        for affected in &change.affected {
+        let has_reported_queries = self.report_parts_of_queries(&commit, change).await;
+        for affected in change.affected.iter().filter(|it| !has_reported_queries || parts_of_query(it).is_none()) {
             if !self.report_named(&commit, &affected.group, &affected.keys).await {
                 rest.push(self.report_rest(&commit, affected));
             }
@@ -120,6 +126,13 @@ impl EventHandler {
         drop(place);
         join_all(rest).await;
         commit.applied.into_inner()
+    }
+
+    /// An ORM has dozens of queries for each table, so they share their requests. False if together they
+    /// have too many keys.
+    async fn report_parts_of_queries(&self, commit: &Commit, change: &FeedChange) -> bool {
+        let parts = Vec::from_iter(change.affected.iter().filter_map(parts_of_query).flatten().cloned());
+        self.report_parts(commit, &parts).await
     }
 
     /// False if the keys need a reverse query, or the whole group must be invalidated.
@@ -163,12 +176,17 @@ impl EventHandler {
     }
 
     async fn look_up(&self, lookup: &Arc<Lookup>, rows: &[Bytes]) -> AffectedKeys {
-        let (counts, Some(lookups)) = (&self.driver.cache.freshness.counts, &self.lookups) else {
+        let (is_learned, began) = (is_learned_name(&lookup.naming.group), Instant::now());
+        let lookups = if is_learned { &self.lookups_of_queries } else { &self.lookups };
+        let (counts, Some(lookups)) = (&self.driver.cache.freshness.counts, lookups) else {
             return AffectedKeys::All;
         };
         let found = lookups.find(lookup, rows, &counts.reverse_queries).await;
         if found == AffectedKeys::All {
             counts.failed_lookups.fetch_add(1, Relaxed);
+            if is_learned && began.elapsed() >= SLOW_LOOKUP {
+                self.driver.cache.drop_slow_query(&lookup.naming.group);
+            }
         }
         counts.most_joins.fetch_max(lookup.joins, Relaxed);
         counts.lookups.fetch_add(1, Relaxed);
@@ -210,6 +228,13 @@ impl EventHandler {
 
     fn can_all_list(&self, parts: &[Bytes]) -> bool {
         self.driver.cache.core.has_level(levels::FOLDED_CAPTURES) || parts.iter().all(|part| is_plain_part(part))
+    }
+}
+
+fn parts_of_query(affected: &Affected) -> Option<&[Bytes]> {
+    match &affected.keys {
+        AffectedKeys::Parts(parts) if is_learned_name(&affected.group) => Some(parts),
+        _ => None,
     }
 }
 

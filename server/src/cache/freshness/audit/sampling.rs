@@ -79,7 +79,7 @@ pub async fn sample(cache: Arc<Cache>) -> Infallible {
 }
 
 async fn choose(cache: &Cache, groups: &Groups, is_due: impl Fn(&Rules) -> bool) -> Vec<Bytes> {
-    if !groups.rules().any(&is_due) {
+    if !groups.rules().chain(groups.learned().map(|(_, rules)| rules)).any(&is_due) {
         return Vec::new();
     }
     let (first, mut candidates, mut visits) = (rand::random_range(0..SLOT_COUNT), Vec::new(), 0);

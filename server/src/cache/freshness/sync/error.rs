@@ -11,6 +11,10 @@ use serde::{Deserialize, Serialize};
 pub enum SyncError {
     #[error("ERR no group has invalidated_by, so no feed reports the database's commits")]
     NoFeed,
+    /// The cluster learns queries, but has had nothing to follow at this epoch. The commits have taken effect
+    /// when all nodes have reached it.
+    #[error("CLUSTERDOWN some nodes have not reached epoch {epoch}")]
+    NothingCached { epoch: u64 },
     #[error(
         "ERR group \"{group}\" has the feed kafka, which cannot tell whether it has all commits: use the feed wal or \
          notify, or call FOREBAY.INVALIDATE after the commit"

@@ -6,10 +6,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use forebay_cluster::levels;
 use forebay_feed::BarrierError;
 use forebay_origin::{Feed, WriteStrategy};
+use forebay_origin::{Group, Groups};
 use futures_util::future::join;
 
 use super::{RETRY_PAUSE, Scope, SyncError};
 use crate::cache::Cache;
+use crate::cache::freshness::epoch;
 use crate::core::member::level::require_release;
 
 /// Waits for the barriers of the feeds. The caller sets a time limit.
@@ -19,13 +21,22 @@ use crate::core::member::level::require_release;
 /// come first, so that any member can report them.
 pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<(), SyncError> {
     await_agreed_groups(cache).await?;
-    let groups = cache.origin.as_ref().ok_or(SyncError::NoFeed)?.groups();
-    let user_of = |feed| groups.user_of(feed).filter(|_| scope == Scope::AllFeeds || scope == Scope::Only(feed));
+    if cache.queries.are_lacking() {
+        return Err(SyncError::NoLeader);
+    }
+    let origin = cache.origin.as_ref().ok_or(SyncError::NoFeed)?;
+    let is_idle = || [Feed::Wal, Feed::Notify].into_iter().all(|feed| awaited_user(&origin.groups(), feed).is_none());
+    if cache.learns_queries() && cache.core.member().is_some() && is_idle() {
+        epoch::catch_up(cache).await;
+    }
+    let (groups, epoch) = (origin.groups(), cache.core.topology.load().epoch());
+    let user_of = |feed| awaited_user(&groups, feed).filter(|_| scope == Scope::AllFeeds || scope == Scope::Only(feed));
     if let Some(group) = user_of(Feed::Kafka) {
         return Err(SyncError::Kafka { group: group.name.clone() });
     }
     if user_of(Feed::Wal).or(user_of(Feed::Notify)).is_none() {
-        return Err(SyncError::NoFeed);
+        let has_nothing = cache.learns_queries() && scope == Scope::AllFeeds && groups.tables_without_feed().is_empty();
+        return Err(if has_nothing { SyncError::NothingCached { epoch } } else { SyncError::NoFeed });
     }
     let barrier = async |feed| match (user_of(feed), scope) {
         (None, _) => Ok(()),
@@ -45,6 +56,11 @@ pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<(), Sy
     if groups.is_empty() { Ok(()) } else { Err(SyncError::Unfollowed { groups, reason: reason.to_owned() }) }
 }
 
+/// A group for which a barrier of the feed is needed. Nodes do not answer a learned query without rules.
+fn awaited_user(groups: &Groups, feed: Feed) -> Option<&Group> {
+    groups.user_of(feed).filter(|first| !first.is_learned() || groups.covers_queries(feed))
+}
+
 /// Other nodes may already load the keys of a new group. So its feed must know it, too.
 async fn await_agreed_groups(cache: &Cache) -> Result<(), SyncError> {
     let Some(member) = cache.core.member() else { return Ok(()) };
@@ -61,7 +77,7 @@ async fn await_or_suspend(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
         let groups: BTreeSet<String> = match (&outcome, &cache.origin) {
             (Err(SyncError::Unfollowed { groups, .. }), _) => groups.iter().cloned().collect(),
             // A feed stops if it can follow none of its groups.
-            (Err(SyncError::FeedDown { .. }), Some(origin)) => {
+            (Err(SyncError::FeedDown { .. }), Some(origin)) if !origin.groups().covers_queries(feed) => {
                 origin.groups().iter().filter(|it| it.change_feed() == Some(feed)).map(|it| it.name.clone()).collect()
             }
             _ => return outcome,

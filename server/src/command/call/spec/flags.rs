@@ -88,6 +88,8 @@ bitflags::bitflags! {
         const BEGINS_TRANSACTION = 1 << 44;
         /// With `--preset single-server`, it also concerns the clients of all other processes.
         const ALL_PROCESSES = 1 << 45;
+        /// May use the keys of learned queries, which all other commands refuse.
+        const OF_QUERIES = 1 << 46;
         /// Only for developers of the server. `COMMAND DOCS` flags it as `syscmd`.
         const SYSCMD = 1 << 22;
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use forebay_origin::is_query_key;
 use smallvec::SmallVec;
 use tracing::warn;
 
@@ -64,7 +65,7 @@ impl Channels {
         for (form, prefix, subject, payload) in
             [(Classes::BY_KEY, "__keyspace@", key, name), (Classes::BY_EVENT, "__keyevent@", name, key)]
         {
-            if classes.contains(class | form) {
+            if classes.contains(class | form) && !is_query_key(key) {
                 let channel = [prefix.as_bytes(), digits.format(db).as_bytes(), b"__:", subject].concat();
                 self.publish(ChannelKind::Plain, &channel, payload);
             }

@@ -1,0 +1,37 @@
+//! The learned queries of a feed. Unlike a declared group, a query that the feed does not cover is
+//! no fault, and fails no barrier.
+//!
+//! **Invariant.** *The feed announces a learned query's rules only while it covers the query.* Nodes answer
+//! a query only with rules, and new rules take effect before the next barrier.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use forebay_origin::{Derived, DerivedGroups, Fault, is_learned_name};
+
+use super::tables::Survey;
+
+/// The most bytes in the rules of all learned queries. They share one fact with those of the groups.
+const MAX_BYTES_OF_RULES: usize = 384 << 10;
+
+/// The rules of the learned queries that the survey covers.
+pub(super) fn covered(survey: &Survey) -> DerivedGroups {
+    let mut bytes = 0;
+    let fits = |(name, derived): &(&String, &Arc<Derived>)| {
+        bytes += name.len() + serde_json::to_vec(&***derived).map_or(0, |json| json.len());
+        bytes <= MAX_BYTES_OF_RULES
+    };
+    let covered = survey.learned.iter().filter(|(name, _)| survey.covered.contains_key(*name));
+    covered.take_while(fits).map(|(name, derived)| (name.clone(), Arc::clone(derived))).collect()
+}
+
+/// The learned queries that the feed cannot follow, each with its first problem.
+pub(super) fn refused(survey: &Survey) -> Vec<(String, String)> {
+    let mut names = BTreeSet::new();
+    let faults = survey.faults.iter().filter(|fault| is_about_query(fault) && names.insert(fault.group()));
+    faults.map(|fault| (fault.group().unwrap_or_default().to_owned(), fault.problem.clone())).collect()
+}
+
+pub(super) fn is_about_query(fault: &Fault) -> bool {
+    fault.group().is_some_and(is_learned_name)
+}

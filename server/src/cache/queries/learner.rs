@@ -1,0 +1,247 @@
+//! The feed leader's task that admits and drops queries, in rounds.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use forebay_cluster::levels;
+use forebay_cluster::state::StateChange;
+use forebay_feed::{FeedState, FeedStatus};
+use forebay_origin::{Feed, LearnedQuery, MAX_GROUPS, Origin, QueryDigest, QueryText};
+use tracing::{info, warn};
+
+use super::agreed::{self, Change};
+use super::ledger::{Ledger, Room, Standing};
+use crate::base::{beat, budget};
+use crate::cache::Cache;
+use crate::core::member::LocalMember;
+
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// The most queries of a round. One change of the cluster's state holds this many facts.
+const QUERIES_OF_ROUND: usize = 16;
+
+/// The most learned queries, and the most bytes of their texts. Their rules must fit into one fact.
+const MAX_QUERIES: usize = 1500;
+const MAX_BYTES: usize = 8 << 20;
+
+/// Learning keeps a session of the database busy for at most one part in this many of the time.
+const SHARE_OF_TIME: u32 = 10;
+
+/// The least time between two rounds, so that tables join the feed at a limited rate.
+const LEAST_PAUSE: Duration = Duration::from_millis(500);
+
+/// Queries are dropped if their feed has made no progress with them for this long.
+const FEED_TIMEOUT: Duration = Duration::from_secs(30);
+
+struct Learner<'c> {
+    cache: &'c Cache,
+    origin: &'c Origin,
+    last_round: Round,
+    /// The fewest queries that the feed has lacked lately, and since when. `None` while it has all.
+    waiting: Option<(usize, Instant)>,
+}
+
+#[derive(Clone, Copy)]
+struct Round {
+    began: Instant,
+    /// The time of its own questions to the database.
+    took: Duration,
+    /// The time that the feeds had spent on surveys before it.
+    surveys_before: Duration,
+    /// The earliest start of the next round, once the feed has finished this one.
+    next: Option<Instant>,
+}
+
+/// Runs as long as this node is the feed leader.
+pub(in crate::cache) async fn learn(cache: Arc<Cache>) -> Infallible {
+    let Some(origin) = cache.origin.as_ref().filter(|_| cache.learns_queries()) else {
+        return forget_all(&cache).await;
+    };
+    *cache.queries.ledger.lock() = Some(Ledger::default());
+    let now = Instant::now();
+    let last_round = Round { began: now, took: Duration::ZERO, surveys_before: Duration::ZERO, next: Some(now) };
+    let (mut learner, mut ticks) =
+        (Learner { cache: &cache, origin, last_round, waiting: None }, beat::every(INTERVAL));
+    loop {
+        let obstacle = learner.step().await.err();
+        if let Some(obstacle) =
+            learner.with_ledger(|ledger| (ledger.obstacle != obstacle).then(|| obstacle.clone())).flatten()
+        {
+            warn!("no query can be learned now: {obstacle}");
+        }
+        learner.with_ledger(|ledger| ledger.obstacle.clone_from(&obstacle));
+        if obstacle.is_some() {
+            tokio::time::sleep(SHARE_OF_TIME * LEAST_PAUSE).await;
+        }
+        ticks.tick().await;
+    }
+}
+
+/// The limits of the learned queries. Declared groups come first.
+pub(super) fn room(cache: &Cache) -> Room {
+    let declared = cache.origin.as_ref().map_or(0, |origin| origin.groups().len());
+    Room { queries: MAX_QUERIES.min(MAX_GROUPS.saturating_sub(declared)), bytes: budget::QUERIES.up_to(MAX_BYTES) }
+}
+
+impl Learner<'_> {
+    /// # Errors
+    /// The reason why no query can be admitted now.
+    async fn step(&mut self) -> Result<(), String> {
+        let (room, now) = (room(self.cache), Instant::now());
+        self.follow_feeds(now);
+        let leaving = self.with_ledger(|ledger| Vec::from_iter(ledger.leaving(room, now).take(QUERIES_OF_ROUND)));
+        if !leaving.is_empty() {
+            return agree(self.cache, Change::Remove(leaving)).await;
+        }
+        if self.waiting.is_some() || now < self.next_round() {
+            return Ok(());
+        }
+        let wanted = self.with_ledger(|ledger| {
+            Vec::from_iter(
+                ledger.next(room, now).into_iter().take(QUERIES_OF_ROUND).map(|(digest, sql)| (digest, sql.to_owned())),
+            )
+        });
+        if wanted.is_empty() { Ok(()) } else { self.admit(wanted).await }
+    }
+
+    /// Notes which queries the feeds cover, and refuses those that they cannot follow.
+    fn follow_feeds(&mut self, now: Instant) {
+        let (groups, feeds) = (self.origin.groups(), self.cache.freshness.feeds());
+        let status = |feed| feeds.iter().find(|(own, _)| Some(*own) == feed).map(|(_, status)| status);
+        let refused: HashMap<_, _> =
+            feeds.iter().flat_map(|(_, status)| status.refused_queries.iter().cloned()).collect();
+        let is_followed = |rules| {
+            self.cache.is_answered(rules) && status(rules.group.feed).is_some_and(|it| it.state == FeedState::Following)
+        };
+        let lacking = Vec::from_iter(groups.learned().filter(|(_, rules)| !is_followed(rules)));
+        self.waiting = match self.waiting {
+            _ if lacking.is_empty() => None,
+            Some((fewest, since)) if fewest <= lacking.len() => Some((fewest, since)),
+            _ => Some((lacking.len(), now)),
+        };
+        let is_late = self.waiting.is_some_and(|(_, since)| now - since >= FEED_TIMEOUT);
+        self.with_ledger(|ledger| {
+            let standing = |rules| if self.cache.is_answered(rules) { Standing::Cached } else { Standing::Admitted };
+            ledger.set_learned(
+                groups.learned().map(|(digest, rules)| (digest, &*rules.group.load, standing(rules))),
+                now,
+            );
+            for (digest, rules) in lacking {
+                let late = || {
+                    is_late.then(|| {
+                        format!("the change feed does not follow it: {}", problem_of(status(rules.group.feed)))
+                    })
+                };
+                if let Some(reason) = refused.get(&rules.group.name).cloned().or_else(late) {
+                    ledger.refuse(digest, &reason, now);
+                }
+            }
+        });
+    }
+
+    fn next_round(&mut self) -> Instant {
+        let Round { began, took, surveys_before, .. } = self.last_round;
+        let cost = took + self.survey_time().saturating_sub(surveys_before);
+        *self.last_round.next.get_or_insert(began + LEAST_PAUSE.max(SHARE_OF_TIME * cost))
+    }
+
+    fn survey_time(&self) -> Duration {
+        self.cache.freshness.feeds().iter().map(|(_, status)| status.survey_time).sum()
+    }
+
+    async fn admit(&mut self, wanted: Vec<(QueryDigest, String)>) -> Result<(), String> {
+        if self.origin.feeds_paused().load(std::sync::atomic::Ordering::Relaxed) {
+            return Err("the change feeds are paused".to_owned());
+        }
+        let (began, surveys_before) = (Instant::now(), self.survey_time());
+        self.cache.session_check().await?;
+        let (feed, mut admitted) = (self.feed().await?, Vec::new());
+        for (digest, sql) in wanted {
+            let query = LearnedQuery::new(sql, feed);
+            match self.examine(digest, &query).await {
+                Ok(()) => admitted.push(query),
+                Err(reason) => self.with_ledger(|ledger| ledger.refuse(digest, &reason, Instant::now())),
+            }
+        }
+        self.last_round = Round { began, took: began.elapsed(), surveys_before, next: None };
+        if admitted.is_empty() { Ok(()) } else { agree(self.cache, Change::Add(admitted)).await }
+    }
+
+    /// All learned queries have the same feed.
+    async fn feed(&self) -> Result<Feed, String> {
+        match self.origin.groups().learned().find_map(|(_, rules)| rules.group.feed) {
+            Some(feed) => Ok(feed),
+            None => self.origin.feed_for_queries().await.map_err(|error| error.to_string()),
+        }
+    }
+
+    /// Checks the text again, because another process has reported it. Then Postgres parses it.
+    async fn examine(&self, digest: QueryDigest, query: &LearnedQuery) -> Result<(), String> {
+        let text = QueryText::parse(query.sql.as_bytes(), b"").map_err(|error| error.to_string())?;
+        let is_same = text.refusal.is_none() && text.sql == query.sql && QueryDigest::of(&text.sql) == digest;
+        let group =
+            query.clone().into_group().filter(|_| is_same).ok_or("a node has reported it in an unknown form")?;
+        self.origin.describe_query(&group).await.map_err(|error| format!("Postgres does not accept it: {error}"))
+    }
+
+    fn with_ledger<T>(&self, work: impl FnOnce(&mut Ledger) -> T) -> T {
+        work(self.cache.queries.ledger.lock().get_or_insert_default())
+    }
+}
+
+impl Drop for Learner<'_> {
+    fn drop(&mut self) {
+        *self.cache.queries.ledger.lock() = None;
+    }
+}
+
+fn problem_of(status: Option<&FeedStatus>) -> &str {
+    let fault = status.and_then(|status| status.faults.iter().find(|fault| fault.group().is_none()));
+    let error = status.map(|status| &*status.last_error).filter(|error| !error.is_empty());
+    fault.map(|fault| &*fault.problem).or(error).unwrap_or("it has not caught up")
+}
+
+/// A feed leader without `--queries` follows no learned query, so it removes them all.
+async fn forget_all(cache: &Cache) -> Infallible {
+    let Some(member) = cache.core.member() else { return std::future::pending().await };
+    let mut states = member.membership.state();
+    loop {
+        let texts = Vec::from_iter(agreed::texts(&states.borrow_and_update()).take(QUERIES_OF_ROUND));
+        if texts.is_empty() {
+            let _never_closed = states.changed().await;
+        } else if agree(cache, Change::Remove(texts)).await.is_err() {
+            tokio::time::sleep(LEAST_PAUSE).await;
+        }
+    }
+}
+
+/// Returns when this node uses the change.
+async fn agree(cache: &Cache, change: Change) -> Result<(), String> {
+    let Some(member) = cache.core.member() else { return change.apply_alone(cache).await };
+    raise_level(member).await?;
+    let facts = change.facts(&member.membership.state().borrow());
+    let epoch = member.agree(StateChange::record(facts)).await.ok().flatten().ok_or("the cluster has no majority")?;
+    let _never_closed = cache.core.changes.subscribe().wait_for(|applied| *applied >= epoch).await.is_ok();
+    Ok(())
+}
+
+/// A feed leader of an earlier release would not follow the queries.
+async fn raise_level(member: &LocalMember) -> Result<(), String> {
+    let (state, level) = (Arc::clone(&member.membership.state().borrow()), levels::LEARNED_QUERIES);
+    if state.level() >= level {
+        return Ok(());
+    }
+    if let Some(behind) = state.describe_members_before(level) {
+        return Err(format!("all nodes need version {level}, and {behind}"));
+    }
+    member
+        .agree(StateChange::raise_level(level))
+        .await
+        .ok()
+        .flatten()
+        .ok_or("the cluster has not finished its upgrade")?;
+    info!("the first learned query has finished the cluster's upgrade, so nodes before {level} cannot join it");
+    Ok(())
+}

@@ -1,0 +1,305 @@
+//! The feed leader's record of each query, and its decisions about which ones pay. Pure.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use forebay_origin::QueryDigest;
+use serde::{Deserialize, Serialize};
+
+pub(super) const NO_REPEATS: &str = "its parameters do not repeat";
+
+/// A query is admitted when its keys have repeated this often.
+const LEAST_REPEATS: u64 = 2;
+
+/// A query is dropped if fewer than one in this many reads hit, in two windows in a row. The first
+/// window after its admission can be poor, because the cache is empty.
+const READS_PER_HIT: u64 = 5;
+const READS_OF_WINDOW: u64 = 200;
+const POOR_WINDOWS: u32 = 2;
+
+/// A query is dropped if this many loads have failed in a window, and more than half of its reads.
+const LEAST_ERRORS: u64 = 3;
+
+/// A query leaves after this time without a read.
+const UNUSED_FOR: Duration = Duration::from_secs(3600);
+
+/// If another query needs its room, it leaves after this time.
+const DISPLACEABLE_AFTER: Duration = Duration::from_secs(300);
+
+/// The time until a refused query gets another chance. It doubles with each refusal.
+const FIRST_REFUSAL: Duration = Duration::from_secs(60);
+const LONGEST_REFUSAL: Duration = Duration::from_secs(3600);
+
+/// What a query counts for besides its text. It stands for its group, its plan and its task.
+const BYTES_BESIDE_TEXT: usize = 1024;
+
+/// A query that a node cannot answer. Nodes send it as JSON, like the next two types.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Candidate {
+    pub(super) sql: String,
+    /// The requests that would have been hits.
+    pub(super) repeats: u64,
+    pub(super) refusal: Option<String>,
+}
+
+/// The use of a learned query.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Usage {
+    pub(super) reads: u64,
+    pub(super) misses: u64,
+    pub(super) loads: u64,
+    pub(super) load_us: u64,
+    pub(super) errors: u64,
+    pub(super) last_error: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Refusal {
+    pub(super) digest: QueryDigest,
+    pub(super) reason: String,
+    pub(super) time_left: Duration,
+}
+
+/// A query as operators see it. The counts are those since this node became the feed leader.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ListedQuery {
+    pub digest: String,
+    pub sql: String,
+    pub hits: u64,
+    pub misses: u64,
+    /// The hits, times the average time of a load.
+    pub saved_ms: u64,
+    /// The reason why it is not cached. `None` if it is.
+    pub reason: Option<String>,
+}
+
+/// The limits of the learned queries together.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Room {
+    pub(super) queries: usize,
+    pub(super) bytes: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    entries: HashMap<QueryDigest, Entry>,
+    /// The reason why no query can be admitted now.
+    pub(super) obstacle: Option<String>,
+}
+
+struct Entry {
+    sql: String,
+    standing: Standing,
+    /// Since the last admission or refusal.
+    repeats: u64,
+    refusal: Option<(String, Instant)>,
+    refusals: u32,
+    used_at: Instant,
+    total: Usage,
+    window: Usage,
+    poor_windows: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// The cluster has no group for it.
+    Unknown,
+    /// The feed does not cover its group.
+    Admitted,
+    Cached,
+}
+
+/// The bytes for which a query counts.
+pub(super) fn weight(sql: &str) -> usize {
+    sql.len() + BYTES_BESIDE_TEXT
+}
+
+impl Ledger {
+    /// Notes the queries that the cluster has. They include those of a former feed leader.
+    pub(super) fn set_learned<'g>(
+        &mut self,
+        learned: impl Iterator<Item = (QueryDigest, &'g str, Standing)>,
+        now: Instant,
+    ) {
+        for entry in self.entries.values_mut() {
+            entry.standing = Standing::Unknown;
+        }
+        for (digest, sql, standing) in learned {
+            let entry = self.entries.entry(digest).or_insert_with(|| Entry::new(sql.to_owned(), now));
+            (entry.standing, entry.repeats) = (standing, 0);
+        }
+    }
+
+    /// Notes a node's candidates, and returns the refusals among them. `room` also limits the queries
+    /// that are not learned.
+    pub(super) fn add_candidates(
+        &mut self,
+        candidates: Vec<(QueryDigest, Candidate)>,
+        room: Room,
+        now: Instant,
+    ) -> Vec<Refusal> {
+        let mut refusals = Vec::new();
+        for (digest, Candidate { sql, repeats, refusal }) in candidates {
+            let entry = self.entries.entry(digest).or_insert_with(|| Entry::new(sql, now));
+            entry.used_at = now;
+            match (refusal, entry.refusal_at(now)) {
+                (Some(reason), _) => entry.refusal = Some((reason, now + LONGEST_REFUSAL)),
+                (None, Some((reason, until))) => {
+                    refusals.push(Refusal { digest, reason: reason.clone(), time_left: *until - now })
+                }
+                (None, None) => entry.repeats += repeats,
+            }
+        }
+        self.forget_oldest(room);
+        refusals
+    }
+
+    /// Notes a node's use of a learned query since its last report.
+    pub(super) fn add_usage(&mut self, digest: QueryDigest, usage: &Usage, now: Instant) {
+        let Some(entry) = self.entries.get_mut(&digest) else { return };
+        entry.used_at = now;
+        entry.total.add(usage);
+        entry.window.add(usage);
+        if let Some(reason) = entry.judge_window() {
+            entry.refuse(reason, now);
+        }
+    }
+
+    /// Drops a query, or keeps it out for a while.
+    pub(super) fn refuse(&mut self, digest: QueryDigest, reason: &str, now: Instant) {
+        if let Some(entry) = self.entries.get_mut(&digest) {
+            entry.refuse(reason.to_owned(), now);
+        }
+    }
+
+    /// The texts of the learned queries that must leave.
+    pub(super) fn leaving(&self, room: Room, now: Instant) -> impl Iterator<Item = String> {
+        let is_full = self.wanted(now).next().is_some() && self.next(room, now).is_empty();
+        let longest = if is_full { DISPLACEABLE_AFTER } else { UNUSED_FOR };
+        let must_leave = move |entry: &&Entry| entry.refusal_at(now).is_some() || now - entry.used_at >= longest;
+        self.learned().filter(must_leave).map(|entry| entry.sql.clone())
+    }
+
+    /// The queries that deserve a group and fit, the most wanted first.
+    pub(super) fn next(&self, room: Room, now: Instant) -> Vec<(QueryDigest, &str)> {
+        let mut wanted = Vec::from_iter(self.wanted(now));
+        wanted.sort_by_key(|(digest, entry)| (Reverse(entry.repeats), **digest));
+        let (mut queries, mut bytes) =
+            (self.learned().count(), self.learned().map(|entry| weight(&entry.sql)).sum::<usize>());
+        wanted.retain(|(_, entry)| {
+            let fits = queries < room.queries && bytes + weight(&entry.sql) <= room.bytes;
+            if fits {
+                (queries, bytes) = (queries + 1, bytes + weight(&entry.sql));
+            }
+            fits
+        });
+        wanted.into_iter().map(|(digest, entry)| (*digest, &*entry.sql)).collect()
+    }
+
+    /// All queries, those that have saved the most time first.
+    pub(super) fn list(&self, room: Room, now: Instant) -> Vec<ListedQuery> {
+        let waits = match &self.obstacle {
+            Some(obstacle) => obstacle,
+            None if self.next(room, now).is_empty() => "there is no room for further queries",
+            None => "it waits for its turn to be learned",
+        };
+        let mut listed = Vec::from_iter(self.entries.iter().map(|(digest, entry)| entry.listed(*digest, waits, now)));
+        listed.sort_by(|one, other| (other.saved_ms, other.hits, &one.sql).cmp(&(one.saved_ms, one.hits, &other.sql)));
+        listed
+    }
+
+    fn learned(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.values().filter(|entry| entry.standing != Standing::Unknown)
+    }
+
+    fn wanted(&self, now: Instant) -> impl Iterator<Item = (&QueryDigest, &Entry)> {
+        self.entries.iter().filter(move |(_, entry)| entry.repeats >= LEAST_REPEATS && entry.refusal_at(now).is_none())
+    }
+
+    /// Keeps the most wanted of the queries that are not learned, and of these the latest.
+    fn forget_oldest(&mut self, room: Room) {
+        let mut others = Vec::from_iter(self.entries.iter().filter(|(_, entry)| entry.standing == Standing::Unknown));
+        others.sort_by_key(|(_, entry)| Reverse((entry.refusals > 0, entry.repeats, entry.used_at)));
+        let mut bytes = 0;
+        let surplus = others.into_iter().filter(|(_, entry)| {
+            bytes += weight(&entry.sql);
+            bytes > room.bytes
+        });
+        for digest in Vec::from_iter(surplus.map(|(digest, _)| *digest)) {
+            self.entries.remove(&digest);
+        }
+    }
+}
+
+impl Entry {
+    fn new(sql: String, now: Instant) -> Entry {
+        let (total, window) = Default::default();
+        let standing = Standing::Unknown;
+        Entry { sql, standing, repeats: 0, refusal: None, refusals: 0, used_at: now, total, window, poor_windows: 0 }
+    }
+
+    fn refusal_at(&self, now: Instant) -> Option<&(String, Instant)> {
+        self.refusal.as_ref().filter(|(_, until)| *until > now)
+    }
+
+    fn refuse(&mut self, reason: String, now: Instant) {
+        if self.refusal_at(now).is_none() {
+            let time = FIRST_REFUSAL.saturating_mul(2_u32.saturating_pow(self.refusals)).min(LONGEST_REFUSAL);
+            (self.refusal, self.refusals) = (Some((reason, now + time)), self.refusals + 1);
+            (self.repeats, self.window, self.poor_windows) = (0, Usage::default(), 0);
+        }
+    }
+
+    /// The reason to drop the query, if its window shows one.
+    fn judge_window(&mut self) -> Option<String> {
+        let Usage { reads, errors, ref last_error, .. } = self.window;
+        if errors >= LEAST_ERRORS && 2 * errors > reads {
+            return Some(format!("its loads fail: {}", last_error.as_deref().unwrap_or_default()));
+        }
+        if reads >= READS_OF_WINDOW {
+            let is_poor = std::mem::take(&mut self.window).hits() * READS_PER_HIT < reads;
+            self.poor_windows = if is_poor { self.poor_windows + 1 } else { 0 };
+        }
+        let reason = "too few of its reads hit: its parameters do not repeat, or its rows change too often";
+        (self.poor_windows >= POOR_WINDOWS).then(|| reason.to_owned())
+    }
+
+    /// `waits` is the reason why a wanted query is not admitted yet.
+    fn listed(&self, digest: QueryDigest, waits: &str, now: Instant) -> ListedQuery {
+        let reason = match (self.standing, &self.refusal) {
+            (_, Some((reason, until))) if *until > now => Some(&**reason),
+            (Standing::Cached, _) => None,
+            (Standing::Admitted, _) => Some("the change feed does not follow it yet"),
+            _ if self.repeats >= LEAST_REPEATS => Some(waits),
+            (_, Some((reason, _))) => Some(&**reason),
+            _ if self.repeats == 0 && self.total.reads == 0 => Some(NO_REPEATS),
+            _ => Some("it is used too rarely"),
+        };
+        let Usage { misses, loads, load_us, .. } = self.total;
+        let saved_ms = self.total.hits().saturating_mul(load_us / loads.max(1)) / 1000;
+        let (digest, sql, reason) = (digest.to_string(), self.sql.clone(), reason.map(str::to_owned));
+        ListedQuery { digest, sql, hits: self.total.hits(), misses, saved_ms, reason }
+    }
+}
+
+impl Usage {
+    /// Under load, the reads are an estimate.
+    fn hits(&self) -> u64 {
+        self.reads.saturating_sub(self.misses)
+    }
+
+    fn add(&mut self, more: &Usage) {
+        self.reads += more.reads;
+        self.misses += more.misses;
+        self.loads += more.loads;
+        self.load_us += more.load_us;
+        self.errors += more.errors;
+        self.last_error = more.last_error.clone().or(self.last_error.take());
+    }
+}
+
+#[cfg(test)]
+mod tests;

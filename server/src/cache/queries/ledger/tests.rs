@@ -1,0 +1,119 @@
+use super::*;
+
+const ROOM: Room = Room { queries: 2, bytes: 1 << 20 };
+
+struct Leader {
+    ledger: Ledger,
+    now: Instant,
+}
+
+impl Leader {
+    fn with(learned: &[&str]) -> Leader {
+        let mut leader = Leader { ledger: Ledger::default(), now: Instant::now() };
+        leader.set_learned(learned);
+        leader
+    }
+
+    fn set_learned(&mut self, texts: &[&str]) {
+        self.ledger.set_learned(texts.iter().map(|sql| (QueryDigest::of(sql), *sql, Standing::Cached)), self.now);
+    }
+
+    fn want(&mut self, sql: &str, repeats: u64) -> Vec<Refusal> {
+        let candidate = Candidate { sql: sql.to_owned(), repeats, refusal: None };
+        self.ledger.add_candidates(vec![(QueryDigest::of(sql), candidate)], ROOM, self.now)
+    }
+
+    fn read(&mut self, sql: &str, usage: &Usage) {
+        self.ledger.add_usage(QueryDigest::of(sql), usage, self.now);
+    }
+
+    fn next(&self) -> Vec<&str> {
+        self.ledger.next(ROOM, self.now).into_iter().map(|(_, sql)| sql).collect()
+    }
+
+    fn leaving(&self) -> Vec<String> {
+        self.ledger.leaving(ROOM, self.now).collect()
+    }
+}
+
+fn reads(reads: u64, misses: u64) -> Usage {
+    Usage { reads, misses, loads: misses, load_us: 500 * misses, ..Usage::default() }
+}
+
+#[test]
+fn the_most_wanted_queries_that_fit_come_first() {
+    let mut leader = Leader::with(&[]);
+    for (sql, repeats) in [("rare", 1), ("some", 2), ("most", 5), ("many", 2), ("many", 2)] {
+        leader.want(sql, repeats);
+    }
+    assert_eq!(leader.next(), ["most", "many"]);
+    let room = Room { bytes: weight("most"), ..ROOM };
+    assert_eq!(leader.ledger.next(room, leader.now).len(), 1);
+}
+
+#[test]
+fn a_query_with_few_hits_leaves_and_waits_longer_each_time() {
+    let mut leader = Leader::with(&[]);
+    for wait in [FIRST_REFUSAL, 2 * FIRST_REFUSAL] {
+        leader.set_learned(&["a"]);
+        for misses in [200, 100, 190] {
+            leader.read("a", &reads(200, misses));
+            assert_eq!(leader.leaving(), [""; 0]);
+        }
+        leader.read("a", &reads(200, 170));
+        assert_eq!(leader.leaving(), ["a"]);
+        leader.set_learned(&[]);
+        assert_eq!(leader.want("a", 9)[0].time_left, wait);
+        assert_eq!(leader.next(), [""; 0]);
+        leader.now += wait;
+        assert!(leader.want("a", 9).is_empty());
+        assert_eq!(leader.next(), ["a"]);
+    }
+}
+
+#[test]
+fn a_query_whose_loads_mostly_fail_leaves_with_the_error() {
+    let mut leader = Leader::with(&["some", "most"]);
+    let failing = |all| Usage { errors: 3, last_error: Some("denied".to_owned()), ..reads(all, 3) };
+    leader.read("some", &failing(50));
+    leader.read("most", &failing(4));
+    assert_eq!(leader.leaving(), ["most"]);
+    assert_eq!(leader.want("most", 1)[0].reason, "its loads fail: denied");
+}
+
+#[test]
+fn an_unused_query_leaves_sooner_if_another_one_needs_its_room() {
+    let mut leader = Leader::with(&["used", "unused"]);
+    leader.now += DISPLACEABLE_AFTER;
+    leader.read("used", &reads(1, 0));
+    assert_eq!(leader.leaving(), [""; 0]);
+    leader.want("new", 2);
+    assert_eq!(leader.leaving(), ["unused"]);
+    leader.set_learned(&["used"]);
+    leader.now += UNUSED_FOR;
+    assert_eq!(leader.leaving(), ["used"]);
+}
+
+#[test]
+fn a_flood_of_texts_displaces_no_learned_query_and_no_refusal() {
+    let mut leader = Leader::with(&["learned"]);
+    leader.want("refused", 2);
+    leader.ledger.refuse(QueryDigest::of("refused"), "no", leader.now);
+    let flood = (0..5000).map(|number| number.to_string());
+    let flood = flood.map(|sql| (QueryDigest::of(&sql), Candidate { sql, repeats: 1, refusal: None }));
+    leader.ledger.add_candidates(flood.collect(), ROOM, leader.now);
+    assert!(leader.ledger.entries.len() <= 1 + ROOM.bytes / BYTES_BESIDE_TEXT);
+    assert_eq!((leader.ledger.learned().count(), leader.want("refused", 2).len()), (1, 1));
+}
+
+#[test]
+fn the_list_has_the_saved_time_or_the_reason() {
+    let mut leader = Leader::with(&["cached"]);
+    leader.read("cached", &reads(110, 10));
+    leader.want("once", 0);
+    leader.want("wanted", 2);
+    let listed = leader.ledger.list(ROOM, leader.now);
+    let lines = Vec::from_iter(listed.iter().map(|it| (&*it.sql, it.hits, it.saved_ms, it.reason.as_deref())));
+    let waits = Some("it waits for its turn to be learned");
+    assert_eq!(lines, [("cached", 100, 50, None), ("once", 0, 0, Some(NO_REPEATS)), ("wanted", 0, 0, waits)]);
+}
