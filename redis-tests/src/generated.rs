@@ -231,10 +231,14 @@ impl World {
 impl Group {
     /// The keys to compare, including other spellings.
     pub fn keys(&self) -> Vec<String> {
-        let array = |captures: &str| format!("[\"{}\"]", captures.replace(':', "\", \"")).replace("\"null\"", "null");
         let key =
             |captures| format!("{}:{}", self.name, if self.has_array { array(captures) } else { captures.to_owned() });
         self.values().into_iter().map(key).collect()
+    }
+
+    /// The values of [`Self::keys`] for `FOREBAY.QUERY`.
+    pub fn parameters(&self) -> Vec<String> {
+        self.values().into_iter().map(array).collect()
     }
 
     fn values(&self) -> Vec<&'static str> {
@@ -257,4 +261,9 @@ impl Group {
             .replace("$2", "nullif(split_part($1, ':', 2), 'null')");
         format!("SELECT coalesce(({load}), 'nil')")
     }
+}
+
+/// The captures of a key as a JSON array.
+fn array(captures: &str) -> String {
+    format!("[\"{}\"]", captures.replace(':', "\", \"")).replace("\"null\"", "null")
 }

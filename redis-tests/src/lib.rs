@@ -45,6 +45,7 @@ pub mod films;
 pub mod generated;
 pub mod http;
 pub mod kafka;
+pub mod learned;
 pub mod load;
 pub mod memory_cap;
 pub mod near_cache;

@@ -8,7 +8,7 @@ mod hosted;
 pub(crate) mod loads;
 mod own_keys;
 pub(crate) mod panics;
-mod queries;
+pub(crate) mod queries;
 mod tables;
 mod tables_follow;
 mod writes;

@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 
 use super::channels::dial;
 use super::groups::{
-    AppliedGroups, ApplyGroups, AuditedGroups, GroupsError, ListedGroups, VerifyGroups, WarmGroup, Warming,
+    AppliedGroups, ApplyGroups, AuditedGroups, GroupsError, ListedGroups, ListedQuery, VerifyGroups, WarmGroup, Warming,
 };
 use super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::service::{self, Status};
@@ -267,6 +267,19 @@ impl Admin {
                 .map_err(|status| self.unreachable(&status))?;
             wire::decode_extended(&reply.into_inner().content, ListedGroups::ADDED_FIELDS)
                 .map_err(|status| self.unreachable(&status))
+        }
+        .boxed()
+    }
+
+    /// The queries that clients have sent by `FOREBAY.QUERY`.
+    ///
+    /// # Errors
+    /// As [`Admin::status`]. Also when the node runs without `--queries`.
+    pub fn list_queries(&self) -> BoxFuture<'_, Result<Vec<ListedQuery>, AdminError>> {
+        async move {
+            let reply = service::client(self.channel.clone()).list_queries(service::request(None, &())).await;
+            let listed = reply.and_then(|reply| wire::decode::<Result<_, GroupsError>>(&reply.into_inner().content));
+            Ok(listed.map_err(|status| self.unreachable(&status))??)
         }
         .boxed()
     }

@@ -76,6 +76,19 @@ impl ListedGroups {
     pub(super) const ADDED_FIELDS: usize = 2;
 }
 
+/// A query of `FOREBAY.QUERY`. Its counts begin when the feed leader changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedQuery {
+    pub digest: String,
+    pub sql: String,
+    pub hits: u64,
+    pub misses: u64,
+    /// The hits, times the average time of a load.
+    pub saved_ms: u64,
+    /// The reason why it is not cached. `None` if it is.
+    pub reason: Option<String>,
+}
+
 /// A group, as a node lists it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ListedGroup {
@@ -170,4 +183,7 @@ pub trait GroupsHandler: Send + Sync + 'static {
 
     /// The groups that the node uses.
     fn list(&self) -> ListedGroups;
+
+    /// The queries that clients have sent, those that have saved the most time first.
+    fn list_queries(&self) -> BoxFuture<'_, Result<Vec<ListedQuery>, GroupsError>>;
 }

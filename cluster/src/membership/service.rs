@@ -245,6 +245,12 @@ impl MembershipService for MembershipHandler {
         Ok(Response::new(reply(&self.groups()?.list())))
     }
 
+    async fn list_queries(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
+        self.check_password(&Credentials::of(&request)?)?;
+        self.open(request)?;
+        Ok(Response::new(reply(&self.groups()?.list_queries().await)))
+    }
+
     async fn identify_origin(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
         self.open(request)?;
         let identity = match &self.node.origin {

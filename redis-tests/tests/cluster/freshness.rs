@@ -4,6 +4,7 @@
 mod checker;
 mod commits;
 mod derived;
+mod learned;
 mod sqlite;
 mod switchovers;
 mod sync;

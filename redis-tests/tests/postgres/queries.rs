@@ -1,6 +1,7 @@
 //! An application's queries are cached as they are, and deployed with their service.
 
 mod arrays;
+pub(crate) mod learned;
 mod orms;
 mod sets;
 mod spellings;

@@ -27,7 +27,6 @@ use parking_lot::Mutex;
 
 use super::Cache;
 pub use demand::{Bypass, Offer};
-pub use ledger::ListedQuery;
 
 pub const OFF: &str = "the node runs without --queries";
 

@@ -3,6 +3,7 @@
 //! The client's process turns a text or a digest into a key, and the engine runs `FOREBAY.ROWS` on that
 //! key. So a query is routed, loaded and read at replicas like a GET.
 
+use forebay_cluster::membership::groups::ListedQuery;
 use forebay_origin::{Effect, KeyError, QueryKey, QueryText, TextError, is_handle, key_of, split_result};
 use forebay_resp::{Args, Reply};
 use forebay_store::Keyspace;
@@ -10,7 +11,7 @@ use forebay_store::Keyspace;
 use super::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
 use super::call::{Call, Errand, Flow};
 use crate::base::error::CommandError;
-use crate::cache::queries::{Bypass, ListedQuery, Offer};
+use crate::cache::queries::{Bypass, Offer};
 
 /// The name of the command that reads a query's key.
 pub(crate) const ROWS: &[u8] = b"forebay.rows";

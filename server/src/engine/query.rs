@@ -40,7 +40,7 @@ impl Engine {
 
     /// Runs `FOREBAY.QUERIES`.
     pub(super) async fn list_queries(&self, reply: &mut Reply) -> Result<(), CommandError> {
-        query::write_queries(reply, report::list(&self.node.cache).await?);
+        query::write_queries(reply, report::list(&self.node.cache).await.map_err(|error| format!("ERR {error}"))?);
         Ok(())
     }
 }

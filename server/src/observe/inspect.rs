@@ -9,6 +9,7 @@ pub mod cluster;
 mod findings;
 pub mod groups;
 pub mod overview;
+pub mod queries;
 pub mod trouble;
 
 use std::time::Duration;

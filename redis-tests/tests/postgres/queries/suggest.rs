@@ -14,6 +14,7 @@ const SCHEMA: &str = "
     INSERT INTO items VALUES (1, 'one', '2025-01-02', 7);
     CREATE TABLE secrets (id int PRIMARY KEY); ALTER TABLE secrets ENABLE ROW LEVEL SECURITY;
     CREATE TABLE orders (id int PRIMARY KEY); CREATE SCHEMA tenant; CREATE TABLE tenant.orders (LIKE orders);
+    CREATE TABLE visits (id int PRIMARY KEY, expires timestamptz);
     CREATE SEQUENCE calls; CREATE ROLE other LOGIN;
 ";
 
@@ -48,12 +49,15 @@ fn the_workload_becomes_groups_and_each_other_statement_gets_a_reason() {
         ("SELECT current_setting('app.tenant', true) FROM items", "current_setting()"),
         ("SELECT * FROM secrets", "row-level security"),
         ("SELECT * FROM orders", "search_path"),
+        ("SELECT id FROM visits WHERE expires >= '2025-01-01'", "if it is the clock"),
     ];
     database.reset_statistics();
     database
         .sql(&String::from_iter(reads.into_iter().chain(others.map(|it| it.0)).map(|sql| format!("{sql}; {sql};"))));
     let (before, file) = (database.sql(STATE), suggest(&url, &["--workload"]).expect("a file"));
     assert_eq!(database.sql(STATE), before);
+    let together = |file: &str| file.lines().find(|line| line.ends_with("together")).map(str::to_owned);
+    assert_eq!(together(&suggest(&url, &["--workload"]).expect("a file")), together(&file), "a run changes no share");
     for (sql, reason) in others {
         let start = sql.split(['\'', '=']).next().expect("a start").split(' ').take(3).collect::<Vec<_>>().join(" ");
         assert!(file.split("# Left out").skip(1).any(|it| it.contains(reason) && it.contains(&start)), "{sql}: {file}");

@@ -52,6 +52,10 @@ impl Candidate {
         let free =
             Vec::from_iter(query.used().into_iter().filter(|it| !subjects.contains_key(it) && !words.casts(*it)));
         let typed = sessions.postgres.add_types(&query, &free).await?;
+        let is_clock = |(kind, number): (&String, usize)| kind.starts_with("timestamp") && words.is_bound(number);
+        if statement.usage.is_some() && typed.types.iter().zip(1..).any(is_clock) {
+            return Err(refusal("it compares a time with a parameter, whose keys do not repeat if it is the clock"));
+        }
         let name = statement.name.clone().unwrap_or_else(|| group_name(&words, &subjects, &query.on_one_line()));
         let given = names.into_iter().filter_map(|(number, name)| Some((number, words::name(&name)?)));
         let key = key(&name, typed.types.len(), &subjects.into_iter().chain(given).collect())?;

@@ -9,7 +9,7 @@ use forebay_origin::internals::{Query, comment};
 use super::Statement;
 use super::candidate::Candidate;
 use super::statistics::{TableUsage, Usage};
-use super::words::{NO_READ, OWN};
+use super::words::NO_READ;
 
 const COMMANDS: &str = "\
 Check this file:   forebay check --origin URL --groups FILE
@@ -21,7 +21,8 @@ const CONSTANTS: &str = "
 warning: Postgres has replaced the constants of these queries by parameters, so the client now chooses them. With
 status = 'published', any client of the cache can also ask for drafts. To fix a value, write it back into `load`.
 
-Shares count execution time since pg_stat_statements was reset. They are estimates of what a cache can save.";
+Shares count the application's time since pg_stat_statements was reset, with planning if Postgres tracks it. They are
+estimates of what a cache can save.";
 
 /// The characters that are shown of a statement that is left out.
 const SHOWN: usize = 160;
@@ -88,11 +89,7 @@ impl Report {
         let mut lines = Vec::new();
         for (reason, statements) in &self.left_out {
             lines.push(format!("Left out: {reason}"));
-            if reason == OWN && statements[0].usage.is_some() {
-                lines.push(format!("{}statements: {}", cost(statements), statements.len()));
-            } else {
-                lines.extend(statements.iter().map(|it| format!("{}{}", cost([it]), shown(it, reason))));
-            }
+            lines.extend(statements.iter().map(|it| format!("{}{}", cost([it]), shown(it, reason))));
         }
         if !self.unexamined.is_empty() {
             lines.push("Left out: it takes less time than the groups above; raise --top for more".to_owned());

@@ -1,10 +1,11 @@
 //! Reads Postgres' statistics of statements and tables.
 
 use forebay_origin::TableName;
-use forebay_origin::internals::{Catalog, SessionError, literal};
+use forebay_origin::internals::{Catalog, Query, SessionError, literal};
 use serde::Deserialize;
 
 use super::Statement;
+use super::words::Words;
 
 /// The SQLSTATE of an extension whose library is not loaded.
 const NOT_LOADED: &str = "55000";
@@ -46,7 +47,7 @@ const TABLE: &str = "
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(super) struct Usage {
     pub(super) calls: u64,
-    /// Its part of the time of all statements in the database, from 0 to 1.
+    /// Its part of the time of the application's statements, from 0 to 1.
     pub(super) share: f64,
 }
 
@@ -67,8 +68,20 @@ pub(super) async fn statements(catalog: &mut Catalog) -> Result<Vec<Statement>, 
     match catalog.json::<Vec<(String, Usage)>>(&STATEMENTS.replace("$1", &format!("{schema}.pg_stat_statements"))).await
     {
         Err(SessionError::Statement { code, .. }) if code == NOT_LOADED => Err(missing("loaded")),
-        found => Ok(found?.into_iter().map(|(sql, usage)| Statement { sql, name: None, usage: Some(usage) }).collect()),
+        found => Ok(of_application(found?)),
     }
+}
+
+/// Leaves out Forebay's own statements, also from the shares, so that a second run finds the same ones.
+fn of_application(mut found: Vec<(String, Usage)>) -> Vec<Statement> {
+    found.retain(|(sql, _)| !Query::parse(sql).is_ok_and(|query| Words::of(&query).is_own()));
+    let total = found.iter().map(|(_, usage)| usage.share).sum::<f64>().max(f64::MIN_POSITIVE);
+    let statement = |(sql, usage): (String, Usage)| Statement {
+        sql,
+        name: None,
+        usage: Some(Usage { share: usage.share / total, ..usage }),
+    };
+    found.into_iter().map(statement).collect()
 }
 
 pub(super) async fn table(catalog: &mut Catalog, table: &TableName) -> Result<TableUsage, SessionError> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use forebay_origin::internals::Query;
 
 /// The reason for all statements of Forebay. It also applies to most statements of tools.
-pub(super) const OWN: &str = "it is Forebay's own, or reads the system catalog";
+const OWN: &str = "it is Forebay's own, or reads the system catalog";
 
 /// The reason for statements whose text must not be shown, because it may have a password.
 pub(super) const NO_READ: &str = "it writes, or is no query";
@@ -26,26 +26,41 @@ impl Words {
 
     /// The reason why the statement can have no group.
     pub(super) fn refusal(&self) -> Option<&'static str> {
-        let has =
-            |phrases: &[&[&str]]| phrases.iter().any(|phrase| self.0.windows(phrase.len()).any(|it| it == *phrase));
-        let is_own = |word: &String| ["__forebay", "forebay_"].iter().any(|it| word.trim_matches('"').starts_with(it));
-        let is_session = has(&[&["pg_catalog"]]) && !has(&[&["from"]]);
-        let is_catalog = |table: String| table.starts_with("pg_");
+        let has = |phrases: &[&[&str]]| phrases.iter().any(|phrase| self.has(phrase));
         if !["select", "with", "table", "("].contains(&&*self.0[0])
             || has(&[&["into"], &["delete", "from"], &["(", "update"], &[")", "update"]])
         {
             Some(NO_READ)
-        } else if self.0.iter().any(is_own)
-            || has(&[&["ordinality", "as", "changed"]])
-            || self.tables().any(is_catalog)
-            || is_session
-        {
+        } else if self.is_own() {
             Some(OWN)
         } else if has(&[&["for", "update"], &["for", "share"], &["for", "key"], &["for", "no", "key"]]) {
             Some("it locks rows")
         } else {
             None
         }
+    }
+
+    /// True if the statement is Forebay's own, or reads the system catalog.
+    pub(super) fn is_own(&self) -> bool {
+        let is_own = |word: &String| ["__forebay", "forebay_"].iter().any(|it| word.trim_matches('"').starts_with(it));
+        let is_session = self.has(&["pg_catalog"]) && !self.has(&["from"]);
+        self.0.iter().any(is_own)
+            || self.has(&["ordinality", "as", "changed"])
+            || self.tables().any(|table| table.starts_with("pg_"))
+            || is_session
+    }
+
+    /// True if this parameter is one end of a range, as in `expires > $1`.
+    pub(super) fn is_bound(&self, parameter: usize) -> bool {
+        let is_inequality = |word: Option<&String>| word.is_some_and(|word| word == "<" || word == ">");
+        let is_operand = |at: usize| {
+            is_inequality(self.0[..at].iter().rfind(|word| *word != "=")) || is_inequality(self.0.get(at + 1))
+        };
+        (0..self.0.len()).any(|at| number(&self.0[at]) == Some(parameter) && is_operand(at))
+    }
+
+    fn has(&self, phrase: &[&str]) -> bool {
+        self.0.windows(phrase.len()).any(|words| words == phrase)
     }
 
     /// True if the query names a table with its schema.

@@ -42,7 +42,11 @@ pub(crate) const SCHEMAS: &str = "pg_catalog.to_json(pg_catalog.current_schemas(
 
 /// The states of a connection in which no read is cached, each with its reason.
 const OBSTACLES: [(&str, &str); 3] = [
-    ("pg_catalog.pg_my_temp_schema() <> 0", "the connection has created a temporary table"),
+    (
+        "pg_catalog.pg_my_temp_schema() <> 0 AND EXISTS (SELECT FROM pg_catalog.pg_depend \
+         WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = pg_catalog.pg_my_temp_schema())",
+        "the connection has a temporary table",
+    ),
     (
         "pg_catalog.current_setting('transaction_isolation') IN ('repeatable read', 'serializable')",
         "the isolation level of the connection is above READ COMMITTED",

@@ -6,6 +6,7 @@ mod feeds;
 mod groups;
 mod placement;
 mod progress;
+mod queries;
 mod recover;
 mod verify;
 mod warm;
@@ -74,6 +75,7 @@ pub async fn administer(action: &ClusterAction, config: &Config) -> Result<(), A
         ClusterAction::Recover { is_confirmed } => recover::recover(&admin, config, *is_confirmed).await,
         ClusterAction::PauseFeeds => feeds::set_paused(&admin, true).await,
         ClusterAction::ResumeFeeds => feeds::set_paused(&admin, false).await,
+        ClusterAction::ListQueries { shows_all } => queries::list(&admin, *shows_all).await,
         ClusterAction::FinishUpgrade => {
             let release = admin.finish_upgrade().await?;
             Ok(writeln!(

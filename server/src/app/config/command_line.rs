@@ -24,6 +24,9 @@ const PLACEMENT: &str = "new-placement";
 /// The flag of `forebay cluster recover`.
 const YES: &str = "yes";
 
+/// The flag of `forebay queries`.
+const ALL: &str = "all";
+
 /// Arguments of `forebay groups`. No setting has these names.
 const FILE: &str = "groups-file";
 const UNCHECKED: &str = "unchecked";
@@ -87,6 +90,7 @@ fn task(name: &str, matches: &ArgMatches) -> Task {
     match name {
         "check" => Task::Check,
         "frontend" => Task::Frontend,
+        "queries" => Task::Cluster(ClusterAction::ListQueries { shows_all: matches.get_flag(ALL) }),
         "completions" => Task::Completions(matches.get_one(SHELL).copied().unwrap_or(Shell::Bash)),
         "manual" => Task::Manual(matches.get_one::<PathBuf>(DIRECTORY).cloned().unwrap_or_default()),
         "demo" => Task::Demo(DemoOptions {
@@ -167,7 +171,8 @@ pub fn command() -> Command {
         .subcommand(migration::with_assessment(check.args(arguments())))
         .subcommand(demo().args(arguments()))
         .subcommand(cluster())
-        .subcommand(groups())
+        .subcommand(queries())
+.subcommand(groups())
         .subcommand(feed())
         .subcommand(migration::import())
         .subcommand(migration::export())
@@ -245,6 +250,11 @@ fn cluster() -> Command {
             )
             .arg(Arg::new(YES).long(YES).action(ArgAction::SetTrue).help("Do not ask for confirmation")),
         )
+}
+
+fn queries() -> Command {
+    let all = Arg::new(ALL).long(ALL).action(ArgAction::SetTrue).help("Show every query, and its whole text");
+    action("queries", "Show the applications' queries, with their hits or the reason why they are not cached").arg(all)
 }
 
 fn groups() -> Command {

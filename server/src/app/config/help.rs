@@ -15,6 +15,7 @@ struct Page {
 }
 
 const ORIGIN: (&str, &str) = ("origin", "The database: postgres://… or sqlite://FILE");
+const QUERIES: (&str, &str) = ("queries", "Cache the queries that adapters send");
 const TABLES: (&str, &str) = ("tables", "Tables to serve: all, or users,orders");
 const GROUPS: (&str, &str) = ("groups", "A file with key patterns and their queries");
 const PORT: (&str, &str) = ("port", "The port for Redis clients [default: 6379]");
@@ -30,9 +31,9 @@ const BINARY: Page = Page {
     examples: &[
         "forebay demo                                      # needs no database",
         "forebay --origin postgres://db/shop --tables all  # then: GET users:42",
-        "forebay --port-offset 10                          # a second, separate cache",
+        "forebay --origin postgres://db/shop --queries     # for an adapter",
     ],
-    settings: &[ORIGIN, TABLES, GROUPS, MAXMEMORY, PORT, PORT_OFFSET, JOIN, CONFIG],
+    settings: &[ORIGIN, QUERIES, TABLES, GROUPS, MAXMEMORY, PORT, JOIN, CONFIG],
 };
 
 const PAGES: &[Page] = &[
@@ -64,6 +65,12 @@ const PAGES: &[Page] = &[
         command: "cluster",
         summary: Some("Show a running cluster, and change its nodes"),
         examples: &["forebay cluster status", "forebay cluster drain 3 --node 10.0.0.5:8001"],
+        settings: &[NODE, CONFIG],
+    },
+    Page {
+        command: "queries",
+        summary: Some("Show which of the applications' queries are cached"),
+        examples: &["forebay queries", "forebay queries --all --node 10.0.0.5:8001"],
         settings: &[NODE, CONFIG],
     },
     Page {

@@ -64,6 +64,10 @@ pub enum ClusterAction {
     /// `forebay feed pause` and `forebay feed resume`.
     PauseFeeds,
     ResumeFeeds,
+    /// `forebay queries`.
+    ListQueries {
+        shows_all: bool,
+    },
     /// Without `is_confirmed`, the command asks first.
     Recover {
         is_confirmed: bool,

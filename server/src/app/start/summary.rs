@@ -104,6 +104,8 @@ impl Summary<'_> {
     fn served(&self) -> String {
         if self.node.is_frontend() {
             "all keys of the cluster; its nodes load them and follow their changes".to_owned()
+        } else if self.node.cache.learns_queries() && self.groups.is_empty() {
+            "the queries that adapters send; `forebay queries` lists them".to_owned()
         } else if self.groups.is_empty() {
             "as a plain cache; to load keys from a database, give --origin URL --tables all".to_owned()
         } else {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use forebay_cluster::levels;
 use forebay_cluster::membership::groups::{
-    AppliedGroups, ApplyGroups, AuditedGroups, GroupsError, GroupsHandler, ListedGroup, ListedGroups, VerifyGroups,
-    WarmGroup, Warming,
+    AppliedGroups, ApplyGroups, AuditedGroups, GroupsError, GroupsHandler, ListedGroup, ListedGroups, ListedQuery,
+    VerifyGroups, WarmGroup, Warming,
 };
 use forebay_origin::{Derived, GroupConfig, length, parse_groups};
 use futures_util::FutureExt;
@@ -17,6 +17,7 @@ use super::one_line;
 use super::sets::sets_in;
 use super::warm::Warmings;
 use crate::cache::freshness::audit::verify::verify;
+use crate::cache::queries::report;
 use crate::cache::{Cache, CacheDriver};
 use crate::core::member::level::require_release;
 
@@ -55,6 +56,10 @@ impl GroupsHandler for GroupsService {
             verify(&self.cache, wanted).await.map_err(|problem| refused(&problem, hint))
         }
         .boxed()
+    }
+
+    fn list_queries(&self) -> BoxFuture<'_, Result<Vec<ListedQuery>, GroupsError>> {
+        report::list(&self.cache).map(|listed| listed.map_err(|error| GroupsError::Refused(error.to_string()))).boxed()
     }
 
     fn list(&self) -> ListedGroups {

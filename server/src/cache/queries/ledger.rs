@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use forebay_cluster::membership::groups::ListedQuery;
 use forebay_origin::QueryDigest;
 use serde::{Deserialize, Serialize};
 
@@ -60,20 +61,6 @@ pub(super) struct Refusal {
     pub(super) digest: QueryDigest,
     pub(super) reason: String,
     pub(super) time_left: Duration,
-}
-
-/// A query as operators see it. The counts are those since this node became the feed leader.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ListedQuery {
-    pub digest: String,
-    pub sql: String,
-    pub hits: u64,
-    pub misses: u64,
-    /// The hits, times the average time of a load.
-    pub saved_ms: u64,
-    /// The reason why it is not cached. `None` if it is.
-    pub reason: Option<String>,
 }
 
 /// The limits of the learned queries together.

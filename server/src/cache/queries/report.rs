@@ -5,12 +5,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use forebay_cluster::membership::groups::ListedQuery;
 use forebay_origin::{GroupStatus, Origin, QueryDigest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::learner::room;
-use super::ledger::{Candidate, ListedQuery, Refusal, Usage};
+use super::ledger::{Candidate, Refusal, Usage};
 use crate::base::beat;
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::Cache;
@@ -23,7 +24,14 @@ const REPORTS_PER_USAGE: u64 = 4;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-const NO_LEADER: &str = "CLUSTERDOWN the node that learns the queries cannot be reached";
+/// The reason why there is no list of the queries.
+#[derive(Debug, thiserror::Error)]
+pub enum ListError {
+    #[error("{}", super::OFF)]
+    Off,
+    #[error("the feed leader, which learns the queries, cannot be reached or runs without --queries")]
+    NoLeader,
+}
 
 #[derive(Serialize, Deserialize)]
 enum Question {
@@ -53,12 +61,12 @@ pub(in crate::cache) async fn send(cache: Arc<Cache>) -> Infallible {
 /// All queries that the feed leader knows.
 ///
 /// # Errors
-/// The error for the client.
-pub async fn list(cache: &Cache) -> Result<Vec<ListedQuery>, String> {
+/// Without `--queries`, or without a feed leader.
+pub async fn list(cache: &Cache) -> Result<Vec<ListedQuery>, ListError> {
     if !cache.learns_queries() && !cache.core.is_frontend() {
-        return Err(format!("ERR {}", super::OFF));
+        return Err(ListError::Off);
     }
-    ask(cache, Question::List).await.ok_or_else(|| NO_LEADER.to_owned())
+    ask(cache, Question::List).await.ok_or(ListError::NoLeader)
 }
 
 /// Answers another process. Only members report, and the list has the clients' texts.

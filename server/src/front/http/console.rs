@@ -36,7 +36,8 @@ const FILES: &[(&str, &str, &str)] = files! {
     "image/svg+xml": "icon.svg";
     "text/css; charset=utf-8": "style.css";
     "text/javascript; charset=utf-8": "api.mjs", "browse.mjs", "changes.mjs", "chart.mjs", "cluster.mjs", "dom.mjs",
-        "format.mjs", "groups.mjs", "key.mjs", "main.mjs", "overview.mjs", "parts.mjs", "trouble.mjs", "value.mjs";
+        "format.mjs", "groups.mjs", "key.mjs", "main.mjs", "overview.mjs", "parts.mjs", "queries.mjs", "trouble.mjs",
+        "value.mjs";
 };
 
 pub(super) fn routes() -> Router<Arc<Engine>> {

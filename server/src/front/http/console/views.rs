@@ -21,6 +21,7 @@ use crate::observe::inspect::changes::ChangesView;
 use crate::observe::inspect::cluster::ClusterView;
 use crate::observe::inspect::groups::GroupsView;
 use crate::observe::inspect::overview::OverviewView;
+use crate::observe::inspect::queries::QueriesView;
 use crate::observe::inspect::trouble::TroubleView;
 
 /// The status and the text of an error.
@@ -70,6 +71,11 @@ impl ViewRequest<'_> {
                 self.require("forebay.groups").and_then(|()| self.permit(&[b"FOREBAY.GROUPS"]))?;
                 json(&GroupsView::gather(node).await)
             }
+            "queries" => {
+                self.require("forebay.queries").and_then(|()| self.permit(&[b"FOREBAY.QUERIES"]))?;
+                let view = QueriesView::gather(node).await;
+                json(&view.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?)
+            }
             "key" => keys::look(self).await,
             "keys" => json(&keys::browse(self).await?),
             "changes" => {
@@ -92,7 +98,7 @@ impl ViewRequest<'_> {
                 json(&trouble)
             }
             _ => {
-                let views = "the views are overview, groups, key, keys, changes, cluster and trouble";
+                let views = "the views are overview, queries, groups, key, keys, changes, cluster and trouble";
                 Err((StatusCode::NOT_FOUND, views.to_owned()))
             }
         }

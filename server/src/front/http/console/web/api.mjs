@@ -47,8 +47,11 @@
  *   errors: (Incident & {source: string, message: string, count: number})[], error_replies: Record<string, number>,
  *   dead_letters: (Incident & {group: string, key: Bytes, error: string})[], silent: Silent[]}} Trouble
  *
+ * @typedef {{digest: string, sql: string, hits: number, misses: number, saved_ms: number, reason: string | null}} Query
+ * @typedef {{cached: Query[], uncached: Query[], omitted: number}} Queries
+ *
  * @typedef {{overview: Overview, groups: Groups, key: Key, keys: Page, changes: Changes, cluster: Cluster,
- *   trouble: Trouble}} Responses
+ *   trouble: Trouble, queries: Queries}} Responses
  */
 
 /** Longer than a request waits for a failover. */

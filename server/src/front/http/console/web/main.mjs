@@ -13,10 +13,19 @@ import { groups } from "./groups.mjs";
 import { key, loadKey } from "./key.mjs";
 import { overview } from "./overview.mjs";
 import { address, addressWith, failure, link, notice } from "./parts.mjs";
+import { queries } from "./queries.mjs";
 import { trouble } from "./trouble.mjs";
 
 /** @type {Record<string, View>} */
-const VIEWS = { Overview: overview, Groups: groups, Key: key, Changes: changes, Cluster: cluster, Trouble: trouble };
+const VIEWS = {
+  Overview: overview,
+  Groups: groups,
+  Key: key,
+  Changes: changes,
+  Cluster: cluster,
+  Trouble: trouble,
+  Queries: queries,
+};
 const TITLES = Object.keys(VIEWS);
 
 const REFRESH_MS = 2000;
@@ -62,7 +71,7 @@ function redraw() {
   show(
     find("footer"),
     h("span", `Forebay ${state.version}, served by ${source} at ${time(state.now_ms)}`),
-    h("span", "Press 1 to 6 for the views, and / for a key"),
+    h("span", "Press 1 to 7 for the views, and / for a key"),
   );
 }
 

@@ -1,0 +1,108 @@
+//! `FOREBAY.QUERY` is no way into the database, and no way around the ACL.
+
+use forebay_redis_tests::database::Database;
+use forebay_redis_tests::learned::Answer;
+use forebay_redis_tests::reply::Reply;
+
+use super::{NAME, ONE, SCHEMA, TEAM, start};
+use crate::postgres::feeds::derived::Store;
+
+#[test]
+fn nothing_is_cached_without_the_setting() {
+    let mut store = Store::on(SCHEMA, "", &["--tables", "users"]);
+    assert!(store.client.await_refusal(NAME, ONE).contains("--queries"));
+    assert!(store.client.command("FOREBAY.SESSION").is_error("ERR"));
+    assert!(store.server.administer(&["queries"]).unwrap_err().contains("--queries"));
+}
+
+#[test]
+fn no_part_of_a_refused_text_is_run() {
+    let schema =
+        "CREATE SEQUENCE runs; CREATE TABLE hidden (id int PRIMARY KEY); CREATE TABLE secrets (id int PRIMARY KEY);
+        ALTER TABLE hidden ENABLE ROW LEVEL SECURITY;
+        CREATE FUNCTION counted() RETURNS bigint LANGUAGE sql AS 'SELECT nextval(''runs'')';
+        CREATE FUNCTION opaque() RETURNS bigint STABLE LANGUAGE plpgsql AS 'BEGIN RETURN nextval(''runs''); END'";
+    let mut store = start(schema, &["--queries-exclude", "secrets"]);
+    let texts = [
+        "SELECT nextval('runs')",
+        "SELECT counted() FROM users",
+        "SELECT opaque() FROM users",
+        "DELETE FROM users RETURNING nextval('runs')",
+        "WITH gone AS (DELETE FROM users RETURNING id) SELECT * FROM gone",
+        "SELECT 1; SELECT nextval('runs')",
+        "SELECT 1) one, (SELECT nextval('runs')",
+        "SELECT id INTO copied FROM users",
+        "SELECT id FROM users FOR UPDATE",
+        "SELECT now() FROM users",
+        "SELECT 'today'::date FROM users",
+        "SELECT current_user FROM users",
+        "SELECT current_setting('application_name') FROM users",
+        "SELECT rolname FROM pg_authid",
+        "SELECT id FROM hidden",
+        "SELECT id FROM secrets",
+    ];
+    for (sql, answer) in texts.iter().zip(store.client.learn(&texts.map(|sql| (sql, "[]")))) {
+        println!("{sql}: {answer:?}");
+        assert!(answer.refusal().is_some(), "{sql}: {answer:?}");
+    }
+    let traces = "SELECT is_called, (SELECT count(*) FROM users), to_regclass('copied') IS NULL FROM runs";
+    assert_eq!(store.database.sql(traces), "f|3|t");
+    assert_eq!((store.figure("loads"), store.client.command("FOREBAY.SYNC")), (0, Reply::ok()));
+}
+
+#[test]
+fn queries_have_the_rights_of_their_own_login_until_a_revoke() {
+    let rights = "CREATE ROLE reader LOGIN; GRANT SELECT ON users TO reader";
+    let database = Database::start(&format!("{SCHEMA}{rights}"));
+    let (url, reader) = (database.url(), database.url().replace("postgres@", "reader@"));
+    let mut store = Store::at(database, &url, "", &["--queries", "--queries-origin", &reader]);
+    assert!(!store.server.process().output().contains("can read every table"));
+    let answers = store.client.learn(&[(NAME, ONE), (TEAM, ONE)]);
+    assert_eq!(answers[0].rows(), Some(r#"[["Ann"]]"#));
+    assert!(answers[1].refusal().is_some_and(|reason| reason.contains("teams")), "{answers:?}");
+    let logins = "SELECT string_agg(DISTINCT userid::regrole::text, ' ') FROM pg_stat_statements \
+                  WHERE query ILIKE '%name FROM users WHERE id%'";
+    assert_eq!(store.database.sql(logins), "reader");
+
+    store.commit("REVOKE SELECT ON users FROM reader");
+    assert!(store.client.await_refusal(NAME, ONE).contains("users"));
+}
+
+#[test]
+fn only_the_permission_for_queries_shows_their_entries() {
+    let mut store = start("", &[]);
+    assert!(store.server.process().output().contains("can read every table"), "the start warns");
+    let users = ["reader on >word ~* &* +@all -@dangerous +keys +sort", "app on >word ~* +forebay.query"];
+    store.client.run_all(users.map(|user| format!("ACL SETUSER {user}")));
+    let [mut reader, mut app] = ["reader word", "app word"].map(|login| store.server.connect().logged_in(login));
+    let Answer::Rows { digest, .. } = app.learn(&[(NAME, ONE)]).remove(0) else { panic!("it is not cached") };
+
+    let key = format!("__forebay__:query:{}{ONE}", &digest[1..]);
+    assert_eq!(reader.command("KEYS *"), Reply::Array(Vec::new()));
+    assert_eq!(reader.command("RANDOMKEY"), Reply::NilBulk);
+    assert!(!reader.command("SCAN 0 COUNT 100000").to_string().contains("query"));
+    assert!(!reader.command("FOREBAY.GROUPS").to_string().contains("users"));
+    for line in ["FOREBAY.QUERIES", "FOREBAY.SESSION", &format!("FOREBAY.QUERY '{NAME}' '{ONE}'")] {
+        assert!(reader.command(line).is_error("NOPERM"), "{line}");
+    }
+    for line in [
+        "GET 'KEY'",
+        "DUMP 'KEY'",
+        "COPY 'KEY' mine",
+        "FOREBAY.EXPLAIN 'KEY'",
+        "FOREBAY.ROWS 'KEY' x",
+        "EVAL 'return redis.call(\"GET\", ARGV[1])' 0 'KEY'",
+        "SET 'KEY' forged",
+        "APPEND 'KEY' forged",
+    ] {
+        for client in [&mut reader, &mut store.client] {
+            let reply = client.command(&line.replace("KEY", &key));
+            assert!(matches!(reply, Reply::Error(_)) && !reply.words().contains("Ann"), "{line}: {reply}");
+        }
+    }
+    reader.command("RPUSH list x");
+    assert!(
+        !reader.command(&format!("SORT list BY nosort GET '{}'", key.replace('1', "*"))).to_string().contains("Ann")
+    );
+    assert_eq!(app.query(&digest, ONE).rows(), Some(r#"[["Ann"]]"#));
+}
