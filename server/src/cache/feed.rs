@@ -107,6 +107,10 @@ impl FeedLeader {
     async fn follow_needed_feeds(&mut self) {
         let Some(origin) = &self.handler.driver.cache.origin else { return };
         let groups = origin.groups();
+        // The other nodes report their clients' queries to the feed leader before there is any feed.
+        if self.handler.driver.cache.learns_queries() {
+            self.handler.claim().await;
+        }
         let wanted = [Feed::Wal, Feed::Notify, Feed::Kafka].into_iter().filter(|feed| groups.user_of(*feed).is_some());
         for feed in wanted {
             self.handler.claim().await;

@@ -97,7 +97,9 @@ impl SessionFacts {
         cases += &case(&lacks_rights, &reason);
         cases.extend(OBSTACLES.map(|(condition, reason)| case(condition, reason)));
         for ((name, expression), value) in compared().zip(&self.values) {
-            let reason = format!("the {name} of the connection differs from that of Forebay's login, which is {value}");
+            let reason = format!(
+                "the {name} of the connection differs from that of Forebay's login, which is {value}: change it with ALTER ROLE"
+            );
             cases += &case(&format!("{expression} <> {}", literal(value)), &reason);
         }
         format!("SELECT CASE{cases} END")

@@ -138,7 +138,7 @@ fn has_lone_parameter(tokens: &[Token<'_>]) -> bool {
             in_list.push(matches!(before, [.., distinct, on] if distinct.is("distinct") && on.is("on")));
         } else if token.is(")") && depth > 0 {
             in_list.pop();
-        } else if token.is("by") || token.is("select") && (depth == 0 || depth == at) {
+        } else if token.is("by") || token.is("select") && !matches!(before, [.., exists, _] if exists.is("exists")) {
             in_list[depth] = true;
         } else if token.is_among("from having limit offset window union") {
             in_list[depth] = false;

@@ -49,10 +49,12 @@ pub(crate) fn wanted(config: &Config) -> Option<(&OriginConfig, &TableSelection)
     config.origin.as_ref().zip(config.tables.as_ref())
 }
 
-/// A warning if the configuration has an origin, but neither groups nor `--tables`. The node then
-/// loads nothing until its cluster has groups.
+/// A warning if the configuration has an origin, but no groups, `--tables` or `--queries`. The node
+/// then loads nothing until its cluster has groups.
 pub(crate) fn forgotten_groups(config: &Config) -> Option<Fault> {
-    let is_forgotten = config.origin.is_some() && config.groups.is_empty() && config.tables.is_none();
+    let is_forgotten = config.origin.as_ref().is_some_and(|origin| origin.queries.is_none())
+        && config.groups.is_empty()
+        && config.tables.is_none();
     let problem = "no group says which keys to load, so this node loads nothing until its cluster has groups \
                    (`forebay groups apply`)";
     let hint = "give --tables all to serve every table with a primary key, or --groups FILE for queries of your own";

@@ -7,11 +7,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::state::{ClusterState, Fact, Subject};
-use forebay_origin::{Feed, GroupConfig, LearnedQuery};
+use forebay_origin::{Fault, Feed, GroupConfig, LearnedQuery, Origin};
 use tracing::error;
 
 use crate::cache::Cache;
-use crate::cache::groups::{one_line, replace};
+use crate::cache::groups::{Sources, one_line, replace};
 
 /// A change of the learned queries.
 pub(super) enum Change {
@@ -34,8 +34,18 @@ pub async fn follow(cache: &Cache, state: &ClusterState) {
         known.remove(name).or_else(|| LearnedQuery { name: name.to_owned(), feed, sql: sql.to_owned() }.into_group())
     };
     sources.learned = places(state).filter_map(group).collect();
-    if let Err(faults) = replace(cache, origin, &sources).await {
+    if let Err(faults) = use_sources(cache, origin, &sources, !known.is_empty()).await {
         error!("the learned queries cannot be used: {}", one_line(&faults[0]));
+    }
+}
+
+/// No entry belongs to a new query, and those of an earlier one with its text are being removed. So
+/// only a removal needs a search of the store.
+async fn use_sources(cache: &Cache, origin: &Origin, sources: &Sources, has_removals: bool) -> Result<(), Vec<Fault>> {
+    if has_removals {
+        replace(cache, origin, sources).await
+    } else {
+        origin.replace(sources.groups(), sources.version).await
     }
 }
 
@@ -72,10 +82,11 @@ impl Change {
     /// Makes the change on a node without a cluster.
     pub(super) async fn apply_alone(self, cache: &Cache) -> Result<(), String> {
         let (Some(origin), mut sources) = (&cache.origin, cache.groups.sources.lock().await) else { return Ok(()) };
+        let has_removals = matches!(self, Change::Remove(_));
         match self {
             Change::Add(queries) => sources.learned.extend(queries.into_iter().filter_map(LearnedQuery::into_group)),
             Change::Remove(texts) => sources.learned.retain(|group| !texts.contains(&group.load)),
         }
-        replace(cache, origin, &sources).await.map_err(|faults| one_line(&faults[0]))
+        use_sources(cache, origin, &sources, has_removals).await.map_err(|faults| one_line(&faults[0]))
     }
 }

@@ -46,7 +46,7 @@ fn distinct_and_huge_texts_evict_no_key() {
 
     let huge = store.client.query(&format!("SELECT '{}'", "x".repeat(100_000_000)), "[]");
     println!("a text of 100 MB: {huge:?}; peak: {} bytes", store.server.process().peak_resident_bytes());
-    assert!(huge.refusal().is_some_and(|reason| reason.contains("long")), "{huge:?}");
+    assert!(huge.refusal().is_some_and(|reason| reason.contains("65536 bytes")), "{huge:?}");
     assert_eq!(store.client.figure("stats", "evicted_keys"), 0);
     assert_eq!(store.client.command("GET own:0"), Reply::bulk("value"));
     assert_eq!(store.client.query(NAME, ONE).rows(), Some(r#"[["Ann"]]"#));

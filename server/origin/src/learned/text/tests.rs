@@ -62,6 +62,8 @@ fn the_words_of_a_text_can_refuse_it() {
         ("SELECT DISTINCT ON ($1) a FROM t", "alone"),
         ("SELECT a, $1 FROM t", "alone"),
         ("(SELECT $1 FROM t)", "alone"),
+        ("SELECT (SELECT $1) FROM t", "alone"),
+        ("SELECT * FROM (SELECT $1 FROM t) s", "alone"),
     ] {
         assert!(parse(sql, "").refusal.is_some_and(|it| it.contains(reason)), "{sql}");
     }

@@ -76,6 +76,10 @@ async fn await_or_suspend(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
         let outcome = await_barriers(cache, feed).await;
         let groups: BTreeSet<String> = match (&outcome, &cache.origin) {
             (Err(SyncError::Unfollowed { groups, .. }), _) => groups.iter().cloned().collect(),
+            // The next attempt needs no barrier of this feed for them.
+            (Err(SyncError::FeedDown { .. }), Some(origin)) if has_lost_queries(cache, &origin.groups(), feed) => {
+                return Err(SyncError::NoLeader);
+            }
             // A feed stops if it can follow none of its groups.
             (Err(SyncError::FeedDown { .. }), Some(origin)) if !origin.groups().covers_queries(feed) => {
                 origin.groups().iter().filter(|it| it.change_feed() == Some(feed)).map(|it| it.name.clone()).collect()
@@ -96,6 +100,17 @@ async fn await_or_suspend(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
+}
+
+/// True if the feed has stopped because it can follow none of its learned queries. The nodes stop
+/// answering them a moment later.
+fn has_lost_queries(cache: &Cache, groups: &Groups, feed: Feed) -> bool {
+    if !groups.covers_queries(feed) {
+        return awaited_user(groups, feed).is_none();
+    }
+    let refused = cache.freshness.view_of(feed).map(|view| view.status().refused_queries).unwrap_or_default();
+    let mut answered = groups.learned().filter(|(_, rules)| rules.is_covered());
+    answered.all(|(_, rules)| refused.iter().any(|(name, _)| *name == rules.group.name))
 }
 
 fn suspended(cache: &Cache) -> BTreeSet<String> {
