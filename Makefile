@@ -1,18 +1,19 @@
 # The targets install missing programs first. `make test` works on Linux and macOS, and the other
 # tests need Debian or Ubuntu. Tests start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup build-tests build-release test test-cluster test-ecosystem test-deploy test-long test-seeds test-ignored \
+.PHONY: help setup build-tests build-release test test-cluster test-ecosystem test-adapters test-deploy test-long test-seeds test-ignored \
 	test-packages test-kubernetes test-databases test-applications test-clients test-migration test-upgrade test-upstream \
-	check check-code check-proto check-project check-platforms check-advisories check-rust-version \
+	install-adapters check-adapters check check-code check-proto check-project check-platforms check-advisories check-rust-version \
 	show show-cluster show-console show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness \
 	simulate test-simulator test-guards test-miri proto fuzz bench packages image
 
 help:
-	@echo "Before you merge (.ci/run runs these, or those that you name; ONLY=TEXT selects tests of the first two and of test-ecosystem by name):"
+	@echo "Before you merge (.ci/run runs these, or those that you name; ONLY=TEXT selects tests of the first two, test-ecosystem and test-adapters by name):"
 	@echo "  make test               run the tests that need only Postgres, and Redis or Valkey"
 	@echo "  make test-cluster       run the tests of clusters, upgrades and memory limits (needs root)"
 	@echo "  make test-simulator     simulate clusters with a few fixed seeds and all scenes, also with each guard off"
 	@echo "  make test-ecosystem     run the tests with a browser, examples, client libraries, PgBouncer and Redis 7.0"
+	@echo "  make test-adapters      build and lint the adapters for Python, Node and Go, and run their shared cases and own tests"
 	@echo "  make test-deploy        check the Terraform and CloudFormation stacks, the Helm chart, the dashboards and the alerts"
 	@echo "  make check              check the format, lints, doc links, generated code, workflows and licenses"
 	@echo
@@ -47,6 +48,7 @@ help:
 	@echo
 	@echo "Tools:"
 	@echo "  make bench              compare with Valkey, Redis, memcached and twemproxy (ARGS='compare --only get')"
+	@echo "                          ARGS=whole-application runs Wagtail without a cache, with Forebay and with django-cachalot"
 	@echo "  make proto              generate the Rust code from the .proto files"
 	@echo "  make setup              install the programs that make test needs"
 	@echo "  make check-platforms    compile for macOS and Linux on arm64"
@@ -98,6 +100,20 @@ test-ecosystem: build-tests
 	redis-tests/scripts/setup ecosystem
 	$(REFERENCE) $(RUN_BUILT) --profile ecosystem --ignore-default-filter \
 		-E 'not default() & not (binary(end_to_end) & test(/^(cluster|memory|upgrade)::/))' $(THREADS) $(ONLY)
+
+ADAPTERS = python node go cases
+
+install-adapters:
+	redis-tests/scripts/setup adapters
+	for adapter in $(ADAPTERS); do adapters/$$adapter/ci install || exit; done
+
+check-adapters: install-adapters
+	@failed=; \
+	for adapter in $(ADAPTERS); do adapters/$$adapter/ci lint || failed="$$failed $$adapter"; done; \
+	[ -z "$$failed" ] || { echo "lints failed in adapters:$$failed"; exit 1; }
+
+test-adapters: build-tests install-adapters check-adapters
+	adapters/cases/ci run --only "$(ONLY)"
 
 test-deploy:
 	redis-tests/scripts/setup clients
@@ -287,12 +303,17 @@ fuzz:
 	FOREBAY_FUZZ_FRAMES=$(FRAMES) cargo test -p forebay-rdb --release fuzz -- --nocapture
 
 ARGS ?= all
+ifeq ($(firstword $(ARGS)),whole-application)
+bench: setup build-release
+	$(RELEASE) benches/whole-application/run $(wordlist 2,$(words $(ARGS)),$(ARGS))
+else
 bench:
 	redis-tests/scripts/setup bench
 	cargo build --release -p forebay -p forebay-benches --bins
 	valkey=$${VALKEY_SERVER:-$$(redis-tests/scripts/valkey)}; [ -z "$$valkey" ] || export VALKEY_SERVER="$$valkey"; \
 	redis=$${REDIS_8_SERVER:-$$(redis-tests/scripts/release redis-server=8.8)}; [ -z "$$redis" ] || export REDIS_8_SERVER="$$redis"; \
 	"$${CARGO_TARGET_DIR:-target}/release/forebay-benches" $(ARGS)
+endif
 
 packages:
 	deploy/packages/release $(if $(BINARY),--binary "$(BINARY)")

@@ -1,0 +1,1 @@
+"""The cases that every adapter passes. README.md explains them."""
