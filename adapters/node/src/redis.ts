@@ -32,7 +32,9 @@ export class RedisPool {
       else redis.disconnect();
       return reply;
     } catch (error) {
-      redis.disconnect();
+      // The idle connections are probably broken too, and each would cost another failure.
+      for (const suspect of [redis, ...this.#idle]) suspect.disconnect();
+      this.#idle.clear();
       throw error;
     } finally {
       clearTimeout(timer);

@@ -143,11 +143,26 @@ test("a write that was committed before an error is visible", async () => {
 });
 
 test("a query's timeout applies", async () => {
-  const query = { text: "SELECT pg_advisory_xact_lock(71)", query_timeout: 10 };
-  await plain.query("SELECT pg_advisory_lock(71)");
+  const query = { text: "SELECT pg_advisory_xact_lock(-1)", query_timeout: 10 };
+  await plain.query("SELECT pg_advisory_lock(-1)");
   await assert.rejects(client.query(query), /timeout/);
-  await plain.query("SELECT pg_advisory_unlock(71)");
+  await plain.query("SELECT pg_advisory_unlock(-1)");
   await untilHits(readName);
+});
+
+test("a write gets Postgres' reason for closing its connection", async () => {
+  const doomed = new cached.Client(DATABASE_URL).on("error", () => {});
+  await doomed.connect();
+  await assert.rejects(doomed.query("SELECT pg_terminate_backend(pg_backend_pid())"), {
+    code: "57P01",
+  });
+  await doomed.end();
+});
+
+test("end fails a read that waits for the cache, as it fails any active query", async () => {
+  const ending = new cached.Client(DATABASE_URL);
+  await ending.connect();
+  await Promise.all([assert.rejects(readName(ending), /Connection terminated/), ending.end()]);
 });
 
 test("a cursor reads from Postgres", async () => {

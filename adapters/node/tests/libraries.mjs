@@ -69,7 +69,11 @@ async function openTypeOrm(driver, url) {
 }
 
 function openSequelize(dialectModule, url) {
-  const sequelize = new Sequelize(url, { dialectModule, logging: false });
+  const sequelize = new Sequelize(url, {
+    dialectModule,
+    keepDefaultTimezone: true,
+    logging: false,
+  });
   const User = sequelize.define("node_user", { name: DataTypes.TEXT }, { timestamps: false });
   return {
     read: async () => (await User.findByPk(1)).name,
