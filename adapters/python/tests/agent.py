@@ -18,12 +18,14 @@ def open_psycopg(url, cache):
 
 
 def open_django(url, cache):
+    import django
     from django.conf import settings
     from django.db.utils import ConnectionHandler
     from support import django_database
 
     if not settings.configured:
         settings.configure(USE_TZ=True)
+        django.setup()
     return ConnectionHandler({"default": django_database(url, cache)})["default"]
 
 

@@ -3,6 +3,9 @@ import os
 import psycopg
 import pytest
 
+import forebay
+from forebay._cache import Cache
+
 SCHEMA = r"""
 DROP TABLE IF EXISTS python_books, python_authors, python_values;
 DROP TYPE IF EXISTS python_mood;
@@ -34,9 +37,9 @@ INSERT INTO python_values (id, exact, double, words, bytes, numbers) VALUES (3, 
 
 
 @pytest.fixture(scope="session")
-def database_url():
+def database_url(forebay_url):
     url = os.environ["DATABASE_URL"]
-    with psycopg.connect(url) as connection:
+    with forebay.Connection.connect(url, forebay=forebay_url) as connection:
         connection.execute(SCHEMA)
     return url
 
@@ -55,8 +58,6 @@ def plain(database_url):
 @pytest.fixture
 def syncs(monkeypatch):
     """A list that grows with each SYNC of this process."""
-    from forebay._cache import Cache
-
     calls, sync = [], Cache.sync
     monkeypatch.setattr(Cache, "sync", lambda cache: calls.append(cache) or sync(cache))
     return calls

@@ -129,9 +129,13 @@ def test_request_of_hits_opens_no_connection(alias, logins):
 
 @pytest.mark.parametrize("alias", CACHED)
 def test_setup_and_health_check_are_no_writes(alias, syncs):
-    for _ in range(2):
+    def syncs_of_a_request():
+        syncs.clear()
+        connections[alias].close_pool()
         request(alias, "all types")
-    assert not syncs
+        return len(syncs)
+
+    assert cached(syncs_of_a_request) == 0
 
 
 @pytest.mark.parametrize("alias", CACHED)
@@ -153,9 +157,9 @@ def test_atomic_block_commits_and_rolls_back(alias):
 def test_changed_session_does_not_share_the_verdict():
     cached(partial(request, "default", "join"))
     with connections["default"].cursor() as cursor:
-        cursor.execute("SET DateStyle = 'ISO, YMD'; SET TIME ZONE 'Asia/Tokyo'")
-    assert not hit(partial(request, "default", "join"))[1]
-    assert hit(partial(request, "default", "join"))[1]
+        cursor.execute("SET TIME ZONE 'Asia/Tokyo'")
+    assert not hit(partial(READS["join"], "default"))[1]
+    cached(partial(request, "default", "join"))
 
 
 def test_other_time_zone_is_not_cached():

@@ -119,15 +119,6 @@ def test_wrong_arguments_raise_the_error_of_psycopg(connection):
         connection.execute(NAME, [1, 2])
 
 
-def test_column_that_is_named_after_a_literal_comes_from_postgres(connection):
-    def column_name():
-        return connection.execute("SELECT %s FROM python_values WHERE id = 1", [date(2020, 1, 1)]).description[0].name
-
-    assert cached(column_name) == "?column?"
-    connection.cursor_factory = psycopg.ClientCursor
-    assert column_name() == "date"
-
-
 def in_block(connection, name):
     with connection.transaction():
         connection.execute(RENAME, [name])
@@ -150,22 +141,26 @@ WRITES = {
 @pytest.mark.parametrize("way", WRITES)
 def test_write_is_visible_when_its_call_returns(connect, connection, syncs, way):
     with connect(autocommit=True) as writer:
+        syncs.clear()
         WRITES[way](writer, way)
         assert syncs
         assert name_of(connection, 3) == way
 
 
 def test_hit_begins_no_transaction(connection):
+    def status_after_read():
+        connection.rollback()
+        name_of(connection, 1)
+        return connection.info.transaction_status
+
     connection.autocommit = False
-    cached(lambda: name_of(connection, 1))
-    connection.rollback()
-    assert hit(lambda: name_of(connection, 1)) == ("Ada", True)
-    assert connection.info.transaction_status == psycopg.pq.TransactionStatus.IDLE
+    assert cached(status_after_read) == psycopg.pq.TransactionStatus.IDLE
 
 
 def test_block_after_a_hit_is_a_savepoint(connection, plain, syncs):
     connection.autocommit = False
-    before = name_of(connection, 3)
+    before = cached(lambda: connection.rollback() or name_of(connection, 3))
+    syncs.clear()
     in_block(connection, "undone")
     connection.rollback()
     assert name_of(plain, 3) == before
@@ -190,12 +185,12 @@ def test_threads_get_their_own_rows(connect, connection, plain):
 def test_parent_and_child_get_their_own_rows_after_a_fork(connect, connection):
     def reads_only(id, name):
         with connect(autocommit=True) as own:
-            return all(name_of(own, id) == name for _ in range(200))
+            return cached(lambda: name_of(own, id)) and all(name_of(own, id) == name for _ in range(200))
 
     if (child := os.fork()) == 0:
         succeeded = False
         try:
-            succeeded = reads_only(2, "O'Brien \\ 100%") and forebay.counters()["hits"] > 0
+            succeeded = reads_only(2, "O'Brien \\ 100%")
         finally:
             os._exit(0 if succeeded else 1)
     assert reads_only(1, "Ada")

@@ -74,9 +74,10 @@ def test_hit_equals_the_result_from_postgres(engines, outcomes, name):
 
 def test_session_of_hits_sends_neither_begin_nor_sync(engines, outcomes, syncs):
     def status_after_read():
+        syncs.clear()
         with Session(engines[0]) as session:
             session.get(Author, 3)
-            return session.connection().connection.info.transaction_status
+            return session.connection().connection.driver_connection.info.transaction_status
 
     assert cached(status_after_read) == psycopg.pq.TransactionStatus.IDLE
     assert not syncs

@@ -49,8 +49,6 @@ class Request(NamedTuple):
     sql: bytes
     values: list[str | None]
     types: tuple[int, ...]
-    has_named_literal: bool = False
-    """Postgres names a column after a literal such as `'…'::date`, but not after a parameter."""
 
 
 class Template(NamedTuple):
@@ -147,12 +145,11 @@ def _positional(params: Params) -> Sequence[Any]:
 
 
 def _bind_parameters(sql: bytes, values: Sequence[Any], transformer: Transformer) -> Request:
-    dumped = transformer.dump_sequence(values, [PyFormat.AUTO] * len(values))
+    dumped = transformer.dump_sequence(values, [PyFormat.TEXT] * len(values))
     types = transformer.types or ()
-    if any(transformer.formats or ()):
-        # psycopg sends some values in the binary format, and Forebay takes only text.
-        dumped = transformer.dump_sequence(values, [PyFormat.TEXT] * len(values))
-        if transformer.types != types:
+    for value, oid in zip(values, types, strict=True):
+        # psycopg may prefer a binary dumper with another type. Those of `int` agree, and are slow to ask.
+        if value is not None and type(value) is not int and transformer.get_dumper(value, PyFormat.AUTO).oid != oid:
             raise Untranslatable
     return Request(sql, [None if value is None else str(value, "utf-8") for value in dumped], types)
 
@@ -160,7 +157,6 @@ def _bind_parameters(sql: bytes, values: Sequence[Any], transformer: Transformer
 def _bind_literals(sql: bytes, values: Sequence[Any], transformer: Transformer) -> Request:
     texts: list[str | None] = []
     types: list[int] = []
-    has_named_literal = False
     for value in values:
         literal = "NULL" if value is None else transformer.as_literal(value).decode()
         # A cast binds more tightly than a minus sign: -1::text is -(1::text).
@@ -169,8 +165,7 @@ def _bind_literals(sql: bytes, values: Sequence[Any], transformer: Transformer) 
         text, oid = _parse_literal(literal, transformer)
         texts.append(text)
         types.append(oid)
-        has_named_literal |= oid == BOOL or "'::" in literal
-    return Request(sql, texts, tuple(types), has_named_literal)
+    return Request(sql, texts, tuple(types))
 
 
 def _parse_literal(literal: str, transformer: Transformer) -> tuple[str | None, int]:

@@ -1,12 +1,12 @@
 """Forebay's three commands, and the state that all connections of a process share."""
 
-import json
 import logging
 import os
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
+from json.encoder import encode_basestring
 from time import monotonic
 from typing import Any, TypeVar
 
@@ -27,7 +27,6 @@ MAX_VARIANTS = 32
 
 T = TypeVar("T")
 log = logging.getLogger("forebay")
-_encode_json = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +155,9 @@ class Cache:
         raise ValueError("the reply to FOREBAY.QUERY is unreadable")
 
     def _send_query(self, request: Request, digest: bytes | None) -> Any:
-        values = _encode_json(request.values).encode()
+        # `json.dumps` would build an encoder for each call.
+        items = ",".join(["null" if value is None else encode_basestring(value) for value in request.values])
+        values = f"[{items}]".encode()
         if digest or not request.types:
             return self._queries.call(b"FOREBAY.QUERY", digest or request.sql, values)
         types = b",".join([b"%d" % oid for oid in request.types])

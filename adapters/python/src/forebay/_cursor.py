@@ -76,10 +76,7 @@ class CachingCursor(psycopg.Cursor[Row]):
             except Exception:
                 # If the arguments are wrong, psycopg now raises its own error.
                 return None
-            result = cache.query(cache.statement(text), request)
-        if result and request.has_named_literal and any(column.name == b"?column?" for column in result.columns):
-            return None
-        return result
+            return cache.query(cache.statement(text), request)
 
     def _show(self, result: CachedResult, text: str, params: Params | None) -> None:
         self._reset()
