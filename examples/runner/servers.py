@@ -50,6 +50,8 @@ def postgres(name: str, schema: Path) -> Iterator[Database]:
         call("initdb", "--username=postgres", "--auth=trust", "-EUTF8", "--no-locale", "--no-sync", "data", **user)
         command: Command = [programs.postgres("postgres"), "-D", "data", "-k", folder, "-p", variables["PGPORT"]]
         command += ["--listen_addresses=", "--wal_level=logical", "--fsync=off", "--logging_collector=off"]
+        # Django's connections use UTC, and bypass a node that has another time zone.
+        command += ["--timezone=UTC"]
         with Server(command, folder, **user) as server:
             server.wait_until(lambda: "ready to accept connections" in server.log())
             call("createdb", name)

@@ -12,8 +12,8 @@ const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
 /// The applications of docs/porting.md, each with the extension of its source files.
 const PORTS: [(&str, &str); 2] = [("django", "py"), ("node", "mjs")];
 
-/// An application's tests run twice before its port, and three times after it.
-const RUNS_OF_A_PORT: usize = 5;
+/// An application's tests run before its port, after it, and after it with the node stopped.
+const RUNS_OF_A_PORT: usize = 3;
 
 #[test]
 fn catalogue() {
@@ -53,28 +53,28 @@ fn recommendations() {
 #[test]
 fn django_application_passes_its_tests_before_and_after_the_port() {
     let printed = run("porting/django");
-    assert_eq!(printed.matches("Ran 15 tests").count(), RUNS_OF_A_PORT, "{printed}");
+    assert_eq!(printed.matches("Ran 11 tests").count(), RUNS_OF_A_PORT, "{printed}");
 }
 
 #[test]
 fn node_application_passes_its_tests_before_and_after_the_port() {
     let printed = run("porting/node");
-    assert_eq!(printed.matches("pass 13").count(), RUNS_OF_A_PORT, "{printed}");
+    assert_eq!(printed.matches("tests 9").count(), RUNS_OF_A_PORT, "{printed}");
 }
 
 #[test]
 fn porting_page_counts_the_lines_of_each_port() {
     for (name, extension) in PORTS {
-        let [before, after, helper, groups] = files_of_port(name, extension).map(|text| code(&text).count());
+        let [before, after] = sources_of_port(name, extension).map(|text| code(&text).count());
         assert!(after < before, "{name} has {before} lines before its port, and {after} after it");
-        let row = format!("porting/{name}) | {before} | {after} | {helper} | {groups} |");
+        let row = format!("porting/{name}) | {before} | {after} |");
         assert!(read("../docs/porting.md").contains(&row), "docs/porting.md needs the row …{row}");
     }
 }
 
 #[test]
 fn porting_page_quotes_the_applications() {
-    let sources: String = PORTS.iter().flat_map(|(name, extension)| files_of_port(name, extension)).collect();
+    let sources: String = PORTS.iter().flat_map(|(name, extension)| sources_of_port(name, extension)).collect();
     let page = read("../docs/porting.md");
     let blocks = page.split("```").skip(1).step_by(2).filter(|block| !block.starts_with("sh"));
     for line in blocks.flat_map(|block| block.lines().skip(1)) {
@@ -94,15 +94,17 @@ fn run(name: &str) -> String {
     output(command, "")
 }
 
-/// The code before the port, the code after it, the helper, and the groups.
-fn files_of_port(name: &str, extension: &str) -> [String; 4] {
-    [
-        ("before/products", extension),
-        ("after/products", extension),
-        ("after/cached", extension),
-        ("after/forebay", "toml"),
-    ]
-    .map(|(file, extension)| read(&format!("porting/{name}/{file}.{extension}")))
+/// The code before the port, and the code after it.
+fn sources_of_port(name: &str, extension: &str) -> [String; 2] {
+    ["before", "after"].map(|version| {
+        let folder = Path::new(EXAMPLES).join("porting").join(name).join(version);
+        fs::read_dir(folder)
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.extension().is_some_and(|found| found == extension))
+            .map(|path| fs::read_to_string(path).unwrap())
+            .collect()
+    })
 }
 
 /// The lines that are neither blank nor comments.

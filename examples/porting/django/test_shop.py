@@ -1,32 +1,49 @@
-"""The same tests run before and after the port. SHOP_CACHE is redis, forebay, off or down."""
+"""The same tests run before and after the port. SHOP_CACHE is redis, forebay or down."""
 
 import logging
 import os
-import re
-import tomllib
+import time
 from decimal import Decimal
-from pathlib import Path
-from unittest import mock, skipIf, skipUnless
-from zlib import crc32
+from unittest import mock, skipIf
 
-import products
+import forebay
+import psycopg
 from django.core.cache import cache
 from django.db import connection, transaction
-from django.test import SimpleTestCase, TestCase, TransactionTestCase
+from django.test import TestCase, TransactionTestCase
 from products import affordable, count_products, discount, get_product
-from psycopg import Cursor
-from shop.connections import redis
 from shop.models import Brand, Product
 
 CACHE = os.environ["SHOP_CACHE"]
+# Generous, because a busy machine can open the adapter's circuit breaker for 30 seconds at a time.
+TIMEOUT_SECONDS = 120
+POLL_SECONDS = 0.05
 
 # Hides the log lines for each 404 and each error of the cache.
 logging.getLogger().addHandler(logging.NullHandler())
 
 
-def driver_queries():
-    """Counts at the driver, because assertNumQueries also counts reads that the helper answers."""
-    return mock.patch.object(Cursor, "execute", autospec=True, side_effect=Cursor.execute)
+def attempts():
+    """Repeats the body of a `for` loop until it leaves the loop."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while time.monotonic() < deadline:
+        yield
+        time.sleep(POLL_SECONDS)
+    raise TimeoutError(f"no success in {TIMEOUT_SECONDS} seconds")
+
+
+def with_query_count(read):
+    """Counts at the driver, because assertNumQueries also counts the reads that Forebay answers."""
+    with mock.patch.object(psycopg.Cursor, "execute", autospec=True, side_effect=psycopg.Cursor.execute) as execute:
+        return read(), execute.call_count
+
+
+def from_cache(read):
+    """Repeats a read until it runs no query. While the cache is down, reads once."""
+    for _ in attempts():
+        result, queries = with_query_count(read)
+        if queries == 0 or CACHE == "down":
+            return result
 
 
 def fields(model):
@@ -38,16 +55,24 @@ class Committed(TransactionTestCase):
         self.acme = Brand.objects.create(name="Acme")
         self.kettle = Product.objects.create(brand=self.acme, name="Kettle", price=Decimal("24.90"))
         self.pk = self.kettle.pk
-        self.read_all()
+        from_cache(self.read_all)
 
     def read_all(self):
         product, cheap = get_product(self.pk), affordable(self.acme.pk, Decimal("30.00"))
         return fields(product), fields(product.brand), list(map(fields, cheap)), count_products(self.acme.pk)
 
+    def read_all_from_postgres(self):
+        # Cache-aside skips the cache in a transaction, and the adapter skips it in `uncached`.
+        with transaction.atomic(), forebay.uncached():
+            result, queries = with_query_count(self.read_all)
+        self.assertEqual(queries, 3)
+        return result
+
     def test_reads_query_postgres_only_without_a_cache(self):
-        with driver_queries() as queries:
-            self.read_all()
-        self.assertEqual(queries.call_count, 0 if CACHE in ("redis", "forebay") else 3)
+        expected = self.read_all_from_postgres(), 3 if CACHE == "down" else 0
+        for _ in attempts():
+            if with_query_count(self.read_all) == expected:
+                break
 
     def test_reads_equal_those_of_postgres_after_each_write(self):
         for model, field, value in [
@@ -59,32 +84,12 @@ class Committed(TransactionTestCase):
         ]:
             setattr(model, field, value)
             model.save()
-            with transaction.atomic(), driver_queries() as queries:
-                expected = self.read_all()
-            self.assertEqual(queries.call_count, 3)
-            self.assertEqual([self.read_all(), self.read_all()], [expected, expected])
-
-    @skipUnless(CACHE == "forebay", "needs the groups")
-    def test_changed_sql_does_not_read_the_old_group(self):
-        for _ in range(2):
-            with products.cached("product"):
-                self.assertEqual(Product.objects.values_list("name").get(pk=self.pk), ("Kettle",))
-
-    @skipUnless(CACHE == "forebay", "needs the helper")
-    def test_the_key_has_the_parameters_and_then_the_constants(self):
-        with products.cached("details", 21), mock.patch.object(redis, "get", wraps=redis.get) as get:
-            for _ in range(2):
-                Product.objects.get(details={}, price=Decimal("24.90"))
-        self.assertEqual(get.call_args.args[0].partition(":")[2], '["{}", "24.90", 21]')
-
-    def test_only_errors_of_the_cache_are_logged(self):
-        with (self.assertLogs if CACHE == "down" else self.assertNoLogs)("cached", "WARNING"):
-            self.read_all()
+            first, cached = self.read_all(), from_cache(self.read_all)
+            self.assertEqual([first, cached], [self.read_all_from_postgres()] * 2)
 
     def test_a_cached_model_keeps_every_digit_and_can_be_saved(self):
         yacht = Product.objects.create(name="Yacht", price=Decimal("123456789012345678.90"))
-        get_product(yacht.pk)
-        cached = get_product(yacht.pk)
+        cached = from_cache(lambda: get_product(yacht.pk))
         self.assertEqual((repr(cached.price), cached.created), (repr(yacht.price), yacht.created))
         cached.save()
         self.assertEqual(Product.objects.get(name="Yacht").created, yacht.created)
@@ -97,6 +102,7 @@ class Committed(TransactionTestCase):
         for times in range(1, 21):
             discount([self.pk], Decimal(1))
             self.assertEqual(get_product(self.pk).price, Decimal("24.90") - times)
+            from_cache(lambda: get_product(self.pk))
 
     def test_a_deleted_product_is_gone(self):
         self.kettle.delete()
@@ -114,6 +120,14 @@ class Committed(TransactionTestCase):
             cursor.execute("UPDATE shop_product SET name = 'Teapot'")
         self.assertEqual(get_product(self.pk).name, "Kettle" if CACHE == "redis" else "Teapot")
 
+    @skipIf(CACHE == "redis", "cache-aside misses it")
+    def test_a_write_of_another_program_arrives(self):
+        with psycopg.connect() as other:
+            other.execute("UPDATE shop_product SET name = 'Teapot'")
+        for _ in attempts():
+            if from_cache(lambda: get_product(self.pk)).name == "Teapot":
+                break
+
     @skipIf(CACHE == "down", "Django's cache has no fallback")
     def test_djangos_cache_works_on_the_same_server(self):
         cache.set("page", {"any": "value"})
@@ -124,13 +138,3 @@ class NeverCommitted(TestCase):
     def test_a_test_case_sees_its_own_rows(self):
         mug = Product.objects.create(name="Mug", price=Decimal("6.50"))
         self.assertEqual(get_product(mug.pk).name, "Mug")
-
-
-class Files(SimpleTestCase):
-    def test_the_helper_has_at_most_30_lines(self):
-        self.assertLessEqual(len(Path("after/cached.py").read_text().splitlines()), 30)
-
-    def test_each_group_has_the_sql_that_its_key_names(self):
-        for group in tomllib.loads(Path("after/forebay.toml").read_text())["group"]:
-            sql = re.sub(r"\$\d+", "%s", group["load"].strip())
-            self.assertIn(f"_{crc32(sql.encode()):08x}:", group["key"])

@@ -1,19 +1,54 @@
-// The same tests run before and after the port. SHOP_CACHE is redis, forebay, off or down.
+// The same tests run before and after the port. SHOP_CACHE is redis, forebay or down.
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
 import { after, beforeEach, mock, test } from "node:test";
-import { cached } from "./after/cached.mjs";
-import { cache, db } from "./connections.mjs";
+import { setTimeout } from "node:timers/promises";
+import { uncached } from "forebay";
+import pg from "pg";
+import { db } from "./database.mjs";
 import { AFFORDABLE, CART, PRODUCT } from "./queries.mjs";
 import { server } from "./server.mjs";
 
 const CACHE = process.env.SHOP_CACHE;
+// Generous, because a busy machine can open the adapter's circuit breaker for 30 seconds at a time.
+const TIMEOUT_MS = 120_000;
+const POLL_MS = 50;
+
 const { affordable, cart, getProduct } = await import(`./${process.env.SHOP_VERSION}/products.mjs`);
-const warnings = mock.method(console, "warn", () => {}).mock;
+const redis = CACHE === "redis" ? (await import("./before/cache.mjs")).cache : null;
+// Each query with parameters that reaches Postgres begins with a Parse message.
+const parses = mock.method(pg.Connection.prototype, "parse").mock;
+// Hides the log lines for errors of the cache.
+mock.method(console, "warn", () => {});
 
 await once(server.listen(0, "127.0.0.1"), "listening");
-if (CACHE !== "down" && cache.status !== "ready") await once(cache, "ready");
+if (redis && redis.status !== "ready") await once(redis, "ready");
+
+/** Repeats `attempt` until its assertions hold. */
+async function eventually(attempt, deadline = performance.now() + TIMEOUT_MS) {
+  try {
+    return await attempt();
+  } catch (error) {
+    if (!(error instanceof assert.AssertionError) || performance.now() > deadline) throw error;
+    await setTimeout(POLL_MS);
+    return eventually(attempt, deadline);
+  }
+}
+
+async function withQueryCount(read) {
+  const before = parses.callCount();
+  return { result: await read(), queries: parses.callCount() - before };
+}
+
+/** Repeats a read until it runs no query. While the cache is down, reads once. */
+function fromCache(read) {
+  return eventually(async () => {
+    const { result, queries } = await withQueryCount(read);
+    assert.ok(queries === 0 || CACHE === "down", "the read still queries Postgres");
+    return result;
+  });
+}
 
 const send = (method, path, body) => fetch(`http://127.0.0.1:${server.address().port}${path}`, { method, body });
 const page = async () => (await send("GET", `/products/${kettle.id}`)).json();
@@ -24,23 +59,22 @@ beforeEach(async () => {
     WITH brand AS (INSERT INTO brands (name) VALUES ('Acme') RETURNING id)
     INSERT INTO products (brand_id, name, price, stock) SELECT id, 'Kettle', 24.90, 1 FROM brand RETURNING *`);
   kettle = rows[0];
-  await page();
+  await fromCache(page);
 });
 
 after(async () => {
   server.close();
-  cache.disconnect();
+  redis?.disconnect();
   await db.end();
 });
 
-test("a read queries Postgres only without a cache", async (context) => {
-  const query = context.mock.method(db, "query");
-  assert.deepEqual(await page(), { name: "Kettle", price: "24.90", stock: 1, brand: "Acme" });
-  assert.equal(query.mock.callCount(), ["redis", "forebay"].includes(CACHE) ? 0 : 1);
+test("a read queries Postgres only without a cache", async () => {
+  const { result, queries } = await fromCache(() => withQueryCount(page));
+  assert.deepEqual(result, { name: "Kettle", price: "24.90", stock: 1, brand: "Acme" });
+  assert.equal(queries, CACHE === "down" ? 1 : 0);
 });
 
-test("arrays and NULL give the rows of Postgres, from the cache if there is one", async (context) => {
-  const queries = context.mock.method(db, "query").mock;
+test("arrays and NULL give the rows of Postgres after each write", async () => {
   const reads = [
     [async ([id]) => [await getProduct(id)], PRODUCT, [kettle.id]],
     [cart, CART, [[kettle.id, kettle.id - 1, 0]]],
@@ -52,25 +86,23 @@ test("arrays and NULL give the rows of Postgres, from the cache if there is one"
   for (const price of ["19.90", "20.01"]) {
     await send("PUT", `/products/${kettle.id}/price`, price);
     for (const [read, sql, values] of reads) {
-      const { rows } = await db.query(sql, values);
+      const { rows } = await uncached(() => db.query(sql, values));
       assert.deepEqual(await read(values), rows);
-      queries.resetCalls();
-      assert.deepEqual(await read(values), rows);
-      assert.equal(queries.callCount(), ["redis", "forebay"].includes(CACHE) ? 0 : 1);
+      assert.deepEqual(await fromCache(() => read(values)), rows);
     }
   }
 });
 
 test("a cached price keeps every digit", async () => {
   await send("PUT", `/products/${kettle.id}/price`, "123456789012345678.90");
-  await page();
-  assert.equal((await page()).price, "123456789012345678.90");
+  assert.equal((await fromCache(page)).price, "123456789012345678.90");
 });
 
 test("each read sees the commit before it", async () => {
   for (let price = 1; price <= 20; price++) {
     await send("PUT", `/products/${kettle.id}/price`, `${price}`);
     assert.equal((await page()).price, `${price}.00`);
+    await fromCache(page);
   }
 });
 
@@ -95,31 +127,8 @@ test("only cache-aside misses plain SQL", async () => {
   assert.equal((await page()).name, CACHE === "redis" ? "Kettle" : "Teapot");
 });
 
-test("only errors of the cache are logged", async () => {
-  warnings.resetCalls();
-  await page();
-  assert.equal(warnings.callCount() > 0, CACHE === "down");
-});
-
-test("changed SQL does not read the old group", async () => {
-  const read = cached("product", "SELECT brand, price, stock, name FROM product_pages WHERE id = $1");
-  assert.deepEqual(await read([kettle.id]), await read([kettle.id]));
-});
-
-test("the key has the parameters and then the constants", async (context) => {
-  const get = context.mock.method(cache, "get").mock;
-  const read = cached("limited", AFFORDABLE, 10);
-  await read([1, null]);
-  await read([1, null]);
-  assert.match(get.calls[0].arguments[0], /:\[1,null,10\]$/);
-});
-
-test("the groups have the application's SQL", () => {
-  const groups = readFileSync("after/forebay.toml", "utf8");
-  const loads = [...groups.matchAll(/^load *= ('{3}|"{3}|'|")(.*?)\1$/gms)].map((match) => match[2].trim());
-  assert.deepEqual(loads, [PRODUCT, CART, AFFORDABLE]);
-});
-
-test("the helper has at most 30 lines", () => {
-  assert.ok(readFileSync("after/cached.mjs", "utf8").trimEnd().split("\n").length <= 30);
+test("a write of another program arrives", { skip: CACHE === "redis" && "cache-aside misses it" }, async () => {
+  const sql = `UPDATE products SET name = 'Teapot' WHERE id = ${kettle.id}`;
+  execFileSync(process.env.PSQL, ["--no-psqlrc", "--command", sql]);
+  await eventually(async () => assert.equal((await fromCache(page)).name, "Teapot"));
 });

@@ -1,15 +1,13 @@
-import { db, inTransaction } from "../connections.mjs";
+import { db, inTransaction } from "../database.mjs";
 import { AFFORDABLE, CART, PRODUCT } from "../queries.mjs";
-import { cached } from "./cached.mjs";
-
-const productRows = cached("product", PRODUCT);
-export const cart = cached("cart", CART);
-export const affordable = cached("affordable", AFFORDABLE);
 
 /** @param {number} id @param {import("pg").PoolClient} [transaction] */
 export async function getProduct(id, transaction) {
-  return (await productRows([id], transaction))[0];
+  return (await (transaction ?? db).query(PRODUCT, [id])).rows[0];
 }
+
+export const cart = async (/** @type {unknown[]} */ values) => (await db.query(CART, values)).rows;
+export const affordable = async (/** @type {unknown[]} */ values) => (await db.query(AFFORDABLE, values)).rows;
 
 /** @param {number} id @param {string} price */
 export async function setPrice(id, price) {

@@ -1,6 +1,7 @@
 import { deserialize, serialize } from "node:v8";
-import { cache, db, inTransaction } from "../connections.mjs";
+import { db, inTransaction } from "../database.mjs";
 import { AFFORDABLE, CART, PRODUCT } from "../queries.mjs";
+import { cache } from "./cache.mjs";
 
 const productRows = cached("product", PRODUCT);
 export const cart = cached("cart", CART);

@@ -1,0 +1,3 @@
+import os
+
+DATABASES = {"default": {"ENGINE": "forebay.django", "FOREBAY": os.environ["FOREBAY_URL"], "NAME": "shop"}}
