@@ -167,6 +167,14 @@ def test_block_after_a_hit_is_a_savepoint(connection, plain, syncs):
     assert not syncs
 
 
+def test_block_after_a_block_of_hits_commits(connection, plain):
+    connection.autocommit = False
+    with connection.transaction():
+        cached(lambda: name_of(connection, 3))
+    in_block(connection, "committed")
+    assert name_of(plain, 3) == "committed"
+
+
 def test_stricter_isolation_level_is_not_cached(connection):
     connection.autocommit = False
     connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ

@@ -46,6 +46,8 @@ def test_statement_is_classified(text, kind):
         (None, None, 0),
         ("it's \\", "it's \\", 0),
         (date(2020, 1, 2), "2020-01-02", 1082),
+        (b"\x00\\'", "\\x005c27", 17),
+        (b"", "\\x", 17),
         ([1, 2], "{1,2}", 1005),
     ],
 )

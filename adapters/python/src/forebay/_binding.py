@@ -10,14 +10,14 @@ from enum import Enum, auto
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from psycopg import postgres
+from psycopg import postgres, pq
 from psycopg.abc import Params, Transformer
 from psycopg.adapt import PyFormat
 
 from ._sql import MAX_TEXT_BYTES, MAX_TEXTS, tokens
 
 UNKNOWN = 0
-BOOL, INT4, INT8, NUMERIC = (postgres.types[name].oid for name in ("bool", "int4", "int8", "numeric"))
+BOOL, BYTEA, INT4, INT8, NUMERIC = (postgres.types[name].oid for name in ("bool", "bytea", "int4", "int8", "numeric"))
 
 _PLACEHOLDER = re.compile(r"%(?:\(([^)]+)\))?(.)")
 _LITERAL = re.compile(
@@ -29,7 +29,7 @@ _LITERAL = re.compile(
     )""",
     re.VERBOSE | re.ASCII,
 )
-# A literal would merge with these neighbors, or take its unit from the type, as in '1'::interval day.
+# A literal would merge with these neighbors, or take its unit from a cast: '1'::interval day.
 _LITERAL_ONLY = re.compile(
     r"[\w.'\"$&]\$\d|\$\d++[\w.'\"$\[]|\binterval\s+(?:year|month|day|hour|minute|second)\b", re.IGNORECASE
 )
@@ -148,10 +148,10 @@ def _bind_parameters(sql: bytes, values: Sequence[Any], transformer: Transformer
     dumped = transformer.dump_sequence(values, [PyFormat.TEXT] * len(values))
     types = transformer.types or ()
     for value, oid in zip(values, types, strict=True):
-        # psycopg may prefer a binary dumper with another type. Those of `int` agree, and are slow to ask.
+        # psycopg may prefer a binary dumper with another type. The dumpers of `int` always agree.
         if value is not None and type(value) is not int and transformer.get_dumper(value, PyFormat.AUTO).oid != oid:
             raise Untranslatable
-    return Request(sql, [None if value is None else str(value, "utf-8") for value in dumped], types)
+    return _request(sql, [None if value is None else str(value, "utf-8") for value in dumped], types)
 
 
 def _bind_literals(sql: bytes, values: Sequence[Any], transformer: Transformer) -> Request:
@@ -165,7 +165,18 @@ def _bind_literals(sql: bytes, values: Sequence[Any], transformer: Transformer) 
         text, oid = _parse_literal(literal, transformer)
         texts.append(text)
         types.append(oid)
-    return Request(sql, texts, tuple(types))
+    return _request(sql, texts, tuple(types))
+
+
+def _request(sql: bytes, texts: list[str | None], types: tuple[int, ...]) -> Request:
+    if BYTEA in types:
+        texts = [_as_hex(text) if oid == BYTEA else text for text, oid in zip(texts, types, strict=True)]
+    return Request(sql, texts, types)
+
+
+def _as_hex(text: str | None) -> str | None:
+    """Without a connection, libpq writes bytes in the escape format. A value must have one key."""
+    return None if text is None else "\\x" + pq.Escaping().unescape_bytea(text.encode()).hex()
 
 
 def _parse_literal(literal: str, transformer: Transformer) -> tuple[str | None, int]:

@@ -31,7 +31,7 @@ class Client:
         except IndexError:
             pass
         except redis.ConnectionError:
-            # The node may have restarted while the connections were idle. All commands can be repeated.
+            # The node may have restarted since the last call. All commands can be repeated.
             self.drop_connections()
         return self._exchange(self._new_connection(), request)
 

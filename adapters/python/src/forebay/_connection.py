@@ -64,10 +64,11 @@ class Connection(psycopg.Connection[Row]):
 
     @contextmanager
     def transaction(self, *arguments: Any, **options: Any) -> Iterator[psycopg.Transaction]:
-        # After a read from Postgres, this block would be a savepoint. After a hit, it must not commit either.
+        # After a read from Postgres, this block would be a savepoint. A hit must not change that.
         if self._owes_begin and not self.autocommit:
             with self.lock:
                 self.wait(super()._start_query())
+                self._owes_begin = False
         with super().transaction(*arguments, **options) as transaction:
             yield transaction
 
@@ -109,6 +110,9 @@ class Connection(psycopg.Connection[Row]):
             and (self._autocommit or self._isolation_level in (None, IsolationLevel.READ_COMMITTED))
             and self._session.allows_caching(self._run_check)
         )
+
+    def _after_hit(self) -> None:
+        self._owes_begin = not self._autocommit and self._transaction_status() == IDLE
 
     def _transaction_status(self) -> int:
         return self.pgconn.transaction_status
@@ -152,7 +156,7 @@ class Connection(psycopg.Connection[Row]):
 
 
 def dbapi(url: str) -> ModuleType:
-    """Returns psycopg with a `connect()` that uses the cache, for SQLAlchemy's argument `module`."""
+    """Returns psycopg with a `connect()` that uses the cache, for SQLAlchemy's `module=`."""
     module = ModuleType(psycopg.__name__)
     vars(module).update(vars(psycopg), connect=partial(Connection[Any].connect, forebay=url))
     return module

@@ -84,7 +84,7 @@ class CachingCursor(psycopg.Cursor[Row]):
         self._query = cast(Any, _DeferredQuery(self._query_cls, self.adapters, text, params))
         self._results = [cast(pq.abc.PGresult, result)]
         self._select_current_result(0)
-        self._conn._owes_begin = not self._conn.autocommit
+        self._conn._after_hit()
 
     def _differs(self, result: CachedResult) -> bool:
         return self.pgresult is not None and not result.equals(self.pgresult)
@@ -151,7 +151,7 @@ def with_caching(factory: type[psycopg.Cursor[Any]]) -> type[psycopg.Cursor[Any]
 
 
 class _DeferredQuery:
-    """The query as psycopg would have sent it. Only Django's query log and debug tools ask for it."""
+    """The query as psycopg would have sent it. Only query logs and debug tools ask for it."""
 
     def __init__(self, query_class: type[Any], adapters: psycopg.adapt.AdaptersMap, text: str, params: Any) -> None:
         self._arguments = query_class, adapters, text, params

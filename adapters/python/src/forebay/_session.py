@@ -86,7 +86,7 @@ class Session:
         self._verdict = Verdict(reason is None, monotonic() + CHECK_INTERVAL_SECONDS)
         if reason is not None:
             _log_once(reason)
-        # A session keeps the defaults from its start, so it speaks for new ones only while it is young.
+        # A session keeps the defaults from its start, so only a young one stands for new ones.
         expires_at = self._created_at + CHECK_INTERVAL_SECONDS
         if self._shared and (reason is not None or expires_at > self._shared.verdict.expires_at):
             self._shared.verdict = Verdict(reason is None, expires_at)

@@ -79,7 +79,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
             return configure(connection)
 
     def _open(self, connection: LazyConnection) -> None:
-        # Django quotes the name of a role with `self.connection`, and would connect again without it.
+        # Django quotes a role's name with `self.connection`, and would otherwise connect again.
         self.connection = connection
         try:
             connection.fileno()
