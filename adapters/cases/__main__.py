@@ -33,6 +33,10 @@ class Run:
     def own_tests(self, language: str) -> None:
         self.check(name_of_own_tests(language), partial(run_own_tests, language), [])
 
+    def first_start(self, variant: str) -> None:
+        with Stage(self.servers, variant) as stage:
+            self.check(f"{variant}::agent_starts", lambda: stage.agent.connect().run("SHOW search_path"), [stage])
+
     def rule(self, variant: str, cases: list[Case]) -> None:
         """Stops at a failure, because the agent may then have an open transaction or no process."""
         with Stage(self.servers, variant) as stage:
@@ -45,7 +49,7 @@ class Run:
             stages = [stack.enter_context(Stage(self.servers, variant)) for variant in variants]
             self.check(name_of_outage(outage), partial(outage, stages), stages)
 
-    def check(self, name: str, run: Callable[[], None], stages: list[Stage]) -> bool:
+    def check(self, name: str, run: Callable[[], object], stages: list[Stage]) -> bool:
         began = time.monotonic()
         try:
             run()
@@ -75,6 +79,9 @@ class Run:
 
     def shared_cases(self, variants: list[str], only: str) -> None:
         with ThreadPoolExecutor(PARALLEL_STAGES) as pool:
+            # A first start compiles Python's bytecode, which ten agents should not do at the same time.
+            if not only:
+                list(pool.map(self.first_start, variants))
             list(pool.map(lambda job: job(), self.select(variants, only)))
         for outage in OUTAGES:
             if only in name_of_outage(outage):

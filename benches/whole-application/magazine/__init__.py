@@ -1,0 +1,1 @@
+"""A Wagtail site with the usual kinds of pages. Only settings.py knows about caches."""

@@ -1,0 +1,1 @@
+"""Measures an unchanged application with and without a cache. ../README.md explains the method."""

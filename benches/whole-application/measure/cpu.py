@@ -1,0 +1,36 @@
+"""The CPU time of a server, from Linux' /proc."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+# Positions in /proc/PID/stat, counted after the name. The times are those of the process and of
+# its exited children, in user and in kernel mode.
+PARENT = 1
+TIMES = slice(11, 15)
+
+
+def cpu_seconds(pid: int) -> float:
+    """Covers the process and all its children, including those that have exited."""
+    while True:
+        own = ticks(stat(pid))
+        children = sum(ticks(fields) for fields in all_stats() if int(fields[PARENT]) == pid)
+        # The time of a child that has exited meanwhile has moved to its parent.
+        if ticks(stat(pid)) == own:
+            return (own + children) / os.sysconf("SC_CLK_TCK")
+
+
+def all_stats() -> list[list[str]]:
+    stats = []
+    for name in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            stats.append(stat(int(name)))
+    return stats
+
+
+def stat(pid: int) -> list[str]:
+    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+
+
+def ticks(fields: list[str]) -> int:
+    return sum(map(int, fields[TIMES]))
