@@ -117,6 +117,23 @@ func (c *Cache) query(ctx context.Context, text string, parameters []byte) *tabl
 	})
 }
 
+// onlyReads reports whether text has no effect. It asks Forebay if the text has not been offered.
+func (c *Cache) onlyReads(ctx context.Context, text string) bool {
+	if known := c.memos.get(text); known != (memo{}) || len(text) > maxTextBytes {
+		return known.onlyReads
+	}
+	return await(ctx, func() bool {
+		c.guard(readLimit, func(ctx context.Context) error {
+			reply, err := c.redis.Do(ctx, "FOREBAY.QUERY", text).StringSlice()
+			if err == nil {
+				_, err = c.readReply(text, reply)
+			}
+			return err
+		})
+		return c.memos.get(text).onlyReads
+	})
+}
+
 func (c *Cache) readReply(text string, reply []string) (*table, error) {
 	if len(reply) != 4 {
 		return nil, errUnreadable

@@ -48,7 +48,7 @@ func (c *conn) QueryContext(
 func (c *conn) ExecContext(
 	ctx context.Context, text string, args []driver.NamedValue,
 ) (driver.Result, error) {
-	k := c.start(text, classify(text))
+	k := c.start(ctx, text, classify(text))
 	result, err := c.inner.ExecContext(ctx, text, args)
 	c.finish(k, err)
 	return result, err
@@ -102,12 +102,12 @@ func (c *conn) ResetSession(ctx context.Context) error { return c.inner.ResetSes
 func (c *conn) Close() error                           { return c.inner.Close() }
 
 // start counts a statement that goes to Postgres, and returns the kind that it counts as.
-func (c *conn) start(text string, k kind) kind {
+func (c *conn) start(ctx context.Context, text string, k kind) kind {
 	if k != read {
 		return k
 	}
 	c.cache.counts.bypasses.Add(1)
-	if c.cache.memos.get(text).onlyReads {
+	if c.cache.onlyReads(ctx, text) {
 		return read
 	}
 	return other

@@ -29,7 +29,7 @@ func (c *conn) query(ctx context.Context, r request) (driver.Rows, error) {
 			}
 		}
 	}
-	k = c.start(r.text, k)
+	k = c.start(ctx, r.text, k)
 	if k == write && c.transaction.status != inTransaction {
 		// The first row of a RETURNING shows the commit, so SYNC cannot wait for Close.
 		return c.readAll(r, k)
@@ -108,7 +108,7 @@ func (c *conn) answer(
 			return result, nil
 		}
 	}
-	result, err := c.readAll(r, c.start(r.text, read))
+	result, err := c.readAll(r, c.start(ctx, r.text, read))
 	if err != nil {
 		return nil, err
 	}

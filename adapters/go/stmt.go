@@ -25,7 +25,7 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 }
 
 func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	k := s.conn.start(s.text, s.kind)
+	k := s.conn.start(ctx, s.text, s.kind)
 	result, err := s.exec(ctx, args)
 	s.conn.finish(k, err)
 	return result, err

@@ -69,6 +69,18 @@ def reads_send_no_sync(stage: Stage) -> None:
     assert not without_failure(stage.agent, sends_sync)
 
 
+@case
+def reads_that_are_never_offered_send_no_sync(stage: Stage) -> None:
+    item, connection = stage.cached_item()
+
+    def sends_sync() -> bool:
+        with stage.tap.record("FOREBAY.SYNC") as calls:
+            connection.uncached().run(f"SELECT name AS unseen_{item.id} FROM items WHERE id = $1", item.id)
+        return bool(calls)
+
+    eventually("a read without a SYNC", lambda: not sends_sync())
+
+
 def assert_visible(stage: Stage, write: Callable[[Connection, Item], object]) -> None:
     """The feed is usually faster than the next read, so the tap also checks the SYNC itself."""
     reader = stage.other_agent.connect()

@@ -61,6 +61,14 @@ export class Cache {
     return this.#recall(text)?.onlyReads ?? false;
   }
 
+  /** Asks whether a text that has not been offered only reads. */
+  async askEffect(text: string): Promise<void> {
+    if (this.#memos.has(text) || Buffer.byteLength(text) > MAX_TEXT_BYTES) return;
+    await this.#breaker.guard(async () =>
+      this.#read(text, await this.#redis.call(READ_LIMIT_MS, "FOREBAY.QUERY", text)),
+    );
+  }
+
   /** True if `text` may be offered now. After a failed SYNC, it starts another one. */
   accepts(text: string): boolean {
     if (this.#repairedSyncs < this.#failedSyncs) {
@@ -114,6 +122,7 @@ export class Cache {
   }
 
   #read(text: string, reply: unknown): Table | undefined {
+    if (reply instanceof Error) throw reply;
     const parts = Array.isArray(reply) && reply.length === 4 ? reply.map(expectString) : [];
     if (parts[0] === "rows") {
       const [, digest, columns, rows] = parts as [string, string, string, string];

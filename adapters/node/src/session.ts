@@ -55,9 +55,17 @@ export class Session {
   }
 
   #send(statement: Statement, kind: Kind): Error | null | undefined {
-    if (kind === "read") counts.bypasses++;
-    const isUnknown = kind === "read" && !this.#cache.onlyReads(statement.text);
-    this.#running.push({ kind: isUnknown ? "other" : kind });
+    const cache = this.#cache;
+    if (kind === "read") {
+      counts.bypasses++;
+      void cache.askEffect(statement.text);
+    }
+    this.#running.push({
+      // Forebay usually answers before Postgres does.
+      get kind() {
+        return kind === "read" && !cache.onlyReads(statement.text) ? "other" : kind;
+      },
+    });
     const refusal = statement.send();
     if (refusal instanceof Error) this.#running.pop();
     return refusal;

@@ -30,7 +30,7 @@ pub(super) const TABLE: &[Spec] = &[
             "Lists the queries of FOREBAY.QUERY, each with its hits and the time saved, or the reason why it is not cached.",
             "",
         ),
-    Spec::new("forebay.query", -3, ON_NODE, Categories::DANGEROUS)
+    Spec::new("forebay.query", -2, ON_NODE, Categories::DANGEROUS)
         .on_node(|_| Ok(Flow::Query))
         .secrets(all_arguments)
         .tips(&["nondeterministic_output"])
@@ -39,7 +39,7 @@ pub(super) const TABLE: &[Spec] = &[
             "7.2.0",
             "O(N), N being the size of the text and of the result",
             "Returns the rows of an SQL query from the cache, or the reason why the client must run the query itself.",
-            "sql-or-digest parameters [types]",
+            "sql-or-digest [parameters [types]]",
         ),
     Spec::new("forebay.rows", -3, Flags::READONLY.union(Flags::INTERNAL).union(Flags::OF_QUERIES).union(Flags::GETS_BUSY), Categories::empty())
         .keys(&[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))])
@@ -71,8 +71,11 @@ impl<'r> QueryRequest<'r> {
     /// When an argument has the wrong form.
     #[inline]
     pub(crate) fn read(args: Args<'r>, reply: &mut Reply) -> Result<Option<QueryRequest<'r>>, CommandError> {
-        let (Some(query), Some(parameters), None) = (args.get(1), args.get(2), args.get(4)) else {
-            return Err(CommandError::Syntax);
+        let (Some(query), None) = (args.get(1), args.get(4)) else { return Err(CommandError::Syntax) };
+        let Some(parameters) = args.get(2) else {
+            let effect = QueryText::parse(query, b"").map_or(Effect::Unknown, |text| text.effect);
+            bypass(reply, effect, &Bypass::once("the request has no parameters; send [] for none"));
+            return Ok(None);
         };
         let text =
             match (!is_handle(query)).then(|| QueryText::parse(query, args.get(3).unwrap_or_default())).transpose() {

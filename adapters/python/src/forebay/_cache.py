@@ -42,7 +42,7 @@ class Statement:
     """The memory of one SELECT."""
 
     def __init__(self) -> None:
-        self.kind = Kind.OTHER
+        self.kind: Kind | None = None
         self.variants: dict[tuple[bytes, tuple[int, ...]], Variant] = {}
 
     def remember(self, request: Request, variant: Variant) -> None:
@@ -82,6 +82,12 @@ class Cache:
             return None
         digest = variant.digest if variant else None
         return self._guarded(self._query, statement, request, digest)
+
+    def kind_of(self, text: str) -> Kind:
+        """Tells whether a SELECT only reads. Asks Forebay if the text has not been offered."""
+        statement = self.statement(text)
+        statement.kind = statement.kind or self._guarded(self._ask_kind, text)
+        return statement.kind or Kind.OTHER
 
     def session_check(self) -> bytes | None:
         """Returns the query that compares a connection with Forebay's own."""
@@ -162,6 +168,12 @@ class Cache:
             return self._queries.call(b"FOREBAY.QUERY", digest or request.sql, values)
         types = b",".join([b"%d" % oid for oid in request.types])
         return self._queries.call(b"FOREBAY.QUERY", request.sql, values, types)
+
+    def _ask_kind(self, text: str) -> Kind:
+        match self._queries.call(b"FOREBAY.QUERY", text.encode(errors="replace")):
+            case [b"bypass", effect, _, _]:
+                return Kind.READ if effect == b"read" else Kind.OTHER
+        raise ValueError("the reply to FOREBAY.QUERY is unreadable")
 
     def _session_check(self) -> bytes:
         reply = self._queries.call(b"FOREBAY.SESSION")

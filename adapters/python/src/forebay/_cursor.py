@@ -109,7 +109,7 @@ class CachingCursor(psycopg.Cursor[Row]):
         if kind is not Kind.READ:
             return kind
         session = self._conn._session
-        return session.cache.statement(text).kind if session and text and len(text) <= MAX_TEXT_BYTES else Kind.OTHER
+        return session.cache.kind_of(text) if session and text and len(text) <= MAX_TEXT_BYTES else Kind.OTHER
 
     def _select_current_result(self, i: int, format: pq.Format | None = None) -> None:
         result: object = self._results[i]

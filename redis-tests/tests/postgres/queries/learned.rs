@@ -94,6 +94,10 @@ fn a_bad_request_gets_an_error_that_says_what_is_wrong() {
         assert!(matches!(&answer, Answer::Error(error) if error.contains(words)), "{parameters}: {answer:?}");
     }
     assert!(store.client.command(&format!("FOREBAY.QUERY '{NAME}' '{ONE}' int4")).is_error("ERR"));
+    for (sql, effect) in [("SELECT name FROM users WHERE id = %s", "read"), ("SELECT f($1)", "unknown")] {
+        let answer = Answer::of(&store.client.command(&format!("FOREBAY.QUERY '{sql}'")));
+        assert!(matches!(&answer, Answer::Bypass { effect: told, .. } if told == effect), "{answer:?}");
+    }
     let unknown = store.client.query(&format!("#{}", "0".repeat(40)), ONE);
     assert!(matches!(&unknown, Answer::Bypass { reason, .. } if reason.contains("send its text")), "{unknown:?}");
     assert_eq!(store.client.query(NAME, ONE).rows(), Some(r#"[["Ann"]]"#));

@@ -72,7 +72,7 @@ fn queries_have_the_rights_of_their_own_login_until_a_revoke() {
 fn only_the_permission_for_queries_shows_their_entries() {
     let mut store = start("", &[]);
     assert!(store.server.process().output().contains("can read every table"), "the start warns");
-    let users = ["reader on >word ~* &* +@all -@dangerous +keys +sort", "app on >word ~* +forebay.query"];
+    let users = ["reader on >word ~* &* +@all -@dangerous +keys +sort", "app on >word +forebay.query"];
     store.client.run_all(users.map(|user| format!("ACL SETUSER {user}")));
     let [mut reader, mut app] = ["reader word", "app word"].map(|login| store.server.connect().logged_in(login));
     let Answer::Rows { digest, .. } = app.learn(&[(NAME, ONE)]).remove(0) else { panic!("it is not cached") };
