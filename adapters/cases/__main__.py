@@ -33,9 +33,10 @@ class Run:
     def own_tests(self, language: str) -> None:
         self.check(name_of_own_tests(language), partial(run_own_tests, language), [])
 
-    def first_start(self, variant: str) -> None:
+    def first_hit(self, variant: str) -> None:
+        """Nearly all cases need this query, so the node learns it before any other."""
         with Stage(self.servers, variant) as stage:
-            self.check(f"{variant}::agent_starts", lambda: stage.agent.connect().run("SHOW search_path"), [stage])
+            self.check(f"{variant}::first_hit", stage.cached_item, [stage])
 
     def rule(self, variant: str, cases: list[Case]) -> None:
         """Stops at a failure, because the agent may then have an open transaction or no process."""
@@ -79,9 +80,8 @@ class Run:
 
     def shared_cases(self, variants: list[str], only: str) -> None:
         with ThreadPoolExecutor(PARALLEL_STAGES) as pool:
-            # A first start compiles Python's bytecode, which ten agents should not do at the same time.
             if not only:
-                list(pool.map(self.first_start, variants))
+                list(pool.map(self.first_hit, variants))
             list(pool.map(lambda job: job(), self.select(variants, only)))
         for outage in OUTAGES:
             if only in name_of_outage(outage):
