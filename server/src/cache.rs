@@ -30,7 +30,7 @@ pub struct Cache {
     pub groups: Agreement,
     pub freshness: Freshness,
     pub warnings: Warnings,
-    pub queries: queries::Queries,
+    pub queries: queries::LearnedQueries,
 }
 
 /// An invalidation's view of the writes that are on their way to the database. Both methods are
@@ -66,7 +66,7 @@ impl Cache {
             groups,
             freshness: Freshness::default(),
             warnings: Warnings::default(),
-            queries: queries::Queries::default(),
+            queries: queries::LearnedQueries::default(),
         }
     }
 

@@ -114,6 +114,12 @@ def test_raw_cursor_hits(connection):
     assert cached(lambda: connection.execute(NAME.replace("%s", "$1"), [1]).fetchall()) == [("Ada",)]
 
 
+def test_cursor_factory_stays_the_class_that_was_set(connection):
+    connection.cursor_factory = psycopg.ClientCursor
+    assert connection.cursor_factory is psycopg.ClientCursor
+    assert isinstance(connection.cursor(), psycopg.ClientCursor)
+
+
 def test_wrong_arguments_raise_the_error_of_psycopg(connection):
     with pytest.raises(psycopg.ProgrammingError, match="1 placeholders but 2 parameters"):
         connection.execute(NAME, [1, 2])

@@ -261,9 +261,20 @@ impl Outlet {
         let doubled = self.config.first_pause.saturating_mul(2_u32.saturating_pow(self.failures));
         self.failures = self.failures.saturating_add(1);
         let pause = doubled.min(self.config.longest_pause).mul_f64(0.5 + 0.5 * rand::random::<f64>());
+        // The attempt may have ended because the former queries had no table to follow.
+        let mut groups = self.groups.clone();
+        let has_new_queries = async {
+            while groups.changed().await.is_ok() {
+                if groups.borrow().iter().any(GroupConfig::is_learned) {
+                    return true;
+                }
+            }
+            false
+        };
         tokio::select! {
             () = self.closing.cancelled() => Err(End::Closed),
             () = tokio::time::sleep(pause) => Ok(()),
+            true = has_new_queries => Ok(()),
         }
     }
 

@@ -35,7 +35,7 @@ const CHECK_LIFETIME: Duration = Duration::from_secs(2);
 
 /// The learned queries' state at one node, besides their groups.
 #[derive(Default)]
-pub struct Queries {
+pub struct LearnedQueries {
     demand: Mutex<demand::Demand>,
     /// `None` unless this node is the feed leader.
     ledger: Mutex<Option<ledger::Ledger>>,
@@ -44,7 +44,7 @@ pub struct Queries {
     are_lacking: AtomicBool,
 }
 
-impl Queries {
+impl LearnedQueries {
     /// True if other nodes may answer queries that this node does not know.
     pub(super) fn are_lacking(&self) -> bool {
         self.are_lacking.load(Relaxed)

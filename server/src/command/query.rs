@@ -4,7 +4,7 @@
 //! key. So a query is routed, loaded and read at replicas like a GET.
 
 use forebay_cluster::membership::groups::ListedQuery;
-use forebay_origin::{Effect, KeyError, QueryKey, QueryText, TextError, is_handle, key_of, split_result};
+use forebay_origin::{KeyError, QueryKey, QueryText, SqlEffect, TextError, is_handle, key_of, split_result};
 use forebay_resp::{Args, Reply};
 use forebay_store::Keyspace;
 
@@ -73,7 +73,7 @@ impl<'r> QueryRequest<'r> {
     pub(crate) fn read(args: Args<'r>, reply: &mut Reply) -> Result<Option<QueryRequest<'r>>, CommandError> {
         let (Some(query), None) = (args.get(1), args.get(4)) else { return Err(CommandError::Syntax) };
         let Some(parameters) = args.get(2) else {
-            let effect = QueryText::parse(query, b"").map_or(Effect::Unknown, |text| text.effect);
+            let effect = QueryText::parse(query, b"").map_or(SqlEffect::Unknown, |text| text.effect);
             bypass(reply, effect, &Bypass::once("the request has no parameters; send [] for none"));
             return Ok(None);
         };
@@ -82,14 +82,14 @@ impl<'r> QueryRequest<'r> {
                 Ok(text) => text,
                 Err(error @ TextError::Types) => return Err(format!("ERR {error}").into()),
                 Err(reason) => {
-                    bypass(reply, Effect::Unknown, &Bypass::for_long(&reason.to_string()));
+                    bypass(reply, SqlEffect::Unknown, &Bypass::for_long(&reason.to_string()));
                     return Ok(None);
                 }
             };
         match key_of(text.as_ref().map_or(query, |text| text.handle.as_bytes()), parameters) {
             Ok(key) => Ok(Some(QueryRequest { key, digest: query, text })),
             Err(reason @ KeyError::TooLong) => {
-                bypass(reply, text.map_or(Effect::Read, |text| text.effect), &Bypass::once(&reason.to_string()));
+                bypass(reply, text.map_or(SqlEffect::Read, |text| text.effect), &Bypass::once(&reason.to_string()));
                 Ok(None)
             }
             Err(error) => Err(format!("ERR {error}").into()),
@@ -118,14 +118,14 @@ fn rows(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
         let word = |at| call.args.get(at).and_then(|word| str::from_utf8(word).ok());
         let offer = word(4).map(|sql| Offer { sql, refusal: word(5).filter(|reason| !reason.is_empty()) });
         // Only a query that was cached has a digest.
-        let effect = if word(3) == Some(Effect::Unknown.as_str()) { Effect::Unknown } else { Effect::Read };
+        let effect = if word(3) == Some(SqlEffect::Unknown.as_str()) { SqlEffect::Unknown } else { SqlEffect::Read };
         bypass(call.reply, effect, &cache.bypass(key.bytes(), offer));
         return Ok(());
     }
     let (value, mut digits) = (keyspace.read_string(key)?, Vec::new());
     let Some([columns, rows]) = value.as_ref().and_then(|value| split_result(value.as_bytes(&mut digits))) else {
         // This reply is discarded if the key can be loaded.
-        bypass(call.reply, Effect::Read, &Bypass::once("the database has returned no result for it"));
+        bypass(call.reply, SqlEffect::Read, &Bypass::once("the database has returned no result for it"));
         return Ok(());
     };
     call.reply.array(4);
@@ -135,7 +135,7 @@ fn rows(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     Ok(())
 }
 
-fn bypass(reply: &mut Reply, effect: Effect, Bypass { reason, pause }: &Bypass) {
+fn bypass(reply: &mut Reply, effect: SqlEffect, Bypass { reason, pause }: &Bypass) {
     reply.array(4);
     reply.bulk(b"bypass");
     reply.bulk(effect.as_str().as_bytes());

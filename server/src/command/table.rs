@@ -220,8 +220,8 @@ mod tests {
     /// A new command joins this list only if its reply depends on nothing but its keys.
     #[test]
     fn replicas_answer_only_these_commands() {
-        const LISTED: &str = "bitcount bitfield_ro bitpos exists expiretime geodist geohash geopos georadius_ro \
-                              georadiusbymember_ro geosearch get getbit getrange hexists hexpiretime hget hgetall \
+        const LISTED: &str = "bitcount bitfield_ro bitpos exists expiretime forebay.rows geodist geohash geopos \
+                              georadius_ro georadiusbymember_ro geosearch get getbit getrange hexists hexpiretime hget hgetall \
                               hlen hmget hpexpiretime hstrlen json.get json.mget json.type lindex llen lpos lrange \
                               mget pexpiretime scard sismember smembers smismember strlen substr type xlen xrange \
                               xrevrange zcard zcount zlexcount zmscore zrange zrangebylex zrangebyscore zrank \

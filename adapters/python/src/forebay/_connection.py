@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from types import ModuleType
-from typing import Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 import psycopg
 from psycopg import IsolationLevel, pq, sql
@@ -46,13 +46,18 @@ class Connection(psycopg.Connection[Row]):
         connection._session = session
         return connection
 
-    @property
-    def cursor_factory(self) -> type[psycopg.Cursor[Row]]:
-        return self._cursor_factory
+    # Type checkers skip this method, so that applications keep the overloads of psycopg's own.
+    if not TYPE_CHECKING:
 
-    @cursor_factory.setter
-    def cursor_factory(self, factory: type[psycopg.Cursor[Row]]) -> None:
-        self._cursor_factory = with_caching(factory)  # type: ignore[arg-type]
+        def cursor(self, name: str = "", *, binary: bool = False, row_factory: Any = None, **options: Any) -> Any:
+            """Adds the cache here, so that `cursor_factory` stays the application's class."""
+            if name:
+                return super().cursor(name, binary=binary, row_factory=row_factory, **options)
+            self._check_connection_ok()
+            cursor = with_caching(self.cursor_factory)(self, row_factory=row_factory or self.row_factory)
+            if binary:
+                cursor.format = pq.Format.BINARY
+            return cursor
 
     def commit(self) -> None:
         self._owes_begin = False

@@ -89,7 +89,7 @@ fn a_migration_changes_the_columns_and_the_rows() {
 fn a_bad_request_gets_an_error_that_says_what_is_wrong() {
     let mut store = start("", &[]);
     store.client.await_rows(NAME, ONE);
-    for (parameters, words) in [("1", "JSON array"), ("[]", "parameter"), (r#"["x"]"#, "ORIGINERR")] {
+    for (parameters, words) in [("1", "JSON array"), ("[]", "needs 1"), (r#"["x"]"#, "ORIGINERR")] {
         let answer = store.client.query(NAME, parameters);
         assert!(matches!(&answer, Answer::Error(error) if error.contains(words)), "{parameters}: {answer:?}");
     }

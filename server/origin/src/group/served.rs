@@ -317,6 +317,11 @@ impl Groups {
         self.feed_users[feed as usize].map(|place| &*self.served[place].rules.group)
     }
 
+    /// As [`Self::user_of`], but ignores learned queries without rules, because nodes do not answer them.
+    pub fn answered_user_of(&self, feed: Feed) -> Option<&Group> {
+        self.user_of(feed).filter(|first| !first.is_learned() || self.covers_queries(feed))
+    }
+
     /// The rules of all groups in their order.
     pub fn rules(&self) -> impl Iterator<Item = &Rules> {
         self.declared().map(|served| &served.rules)

@@ -29,28 +29,28 @@ static HARMLESS: LazyLock<HashSet<&str>> = LazyLock::new(|| KEYWORDS.split(' ').
 
 /// What running a statement can do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
+pub enum SqlEffect {
     /// It neither writes, nor locks, nor changes the session.
     Read,
     Unknown,
 }
 
-impl Effect {
-    pub(super) fn of(tokens: &[Token<'_>]) -> Effect {
+impl SqlEffect {
+    pub(super) fn of(tokens: &[Token<'_>]) -> SqlEffect {
         let is_unknown_call = |(at, pair): (usize, &[Token<'_>])| {
             let has_schema = at >= 2 && tokens[at - 1].is(".") && !tokens[at - 2].is("pg_catalog");
             let is_harmless = || !has_schema && HARMLESS.contains(&*pair[0].text.to_ascii_lowercase());
             pair[1].is("(") && pair[0].is_name() && !is_harmless()
         };
         let is_read = is_select(tokens) && !locks_rows(tokens) && !tokens.windows(2).enumerate().any(is_unknown_call);
-        if is_read { Effect::Read } else { Effect::Unknown }
+        if is_read { SqlEffect::Read } else { SqlEffect::Unknown }
     }
 
     /// The word in a reply.
     pub fn as_str(self) -> &'static str {
         match self {
-            Effect::Read => "read",
-            Effect::Unknown => "unknown",
+            SqlEffect::Read => "read",
+            SqlEffect::Unknown => "unknown",
         }
     }
 }
@@ -75,13 +75,13 @@ mod tests {
 
     #[test]
     fn only_a_select_with_known_functions_counts_as_a_read() {
-        let effect = |sql| Effect::of(&tokens(sql).unwrap());
+        let effect = |sql| SqlEffect::of(&tokens(sql).unwrap());
         for sql in [
             "SELECT COUNT(*) FROM t WHERE a IN ($1) AND (b > now());",
             "/* update */ (select 'f()', \"update\" from t) UNION (select pg_catalog.lower(a), 1 from u)",
             "WITH r AS (SELECT 1) SELECT substring(a FROM 1 FOR 2)::varchar(3) FROM r",
         ] {
-            assert_eq!(effect(sql), Effect::Read, "{sql}");
+            assert_eq!(effect(sql), SqlEffect::Read, "{sql}");
         }
         for sql in [
             "",
@@ -99,7 +99,7 @@ mod tests {
             "WITH s AS (SELECT 1) INSERT INTO t SELECT * FROM s",
             "SET ROLE ann",
         ] {
-            assert_eq!(effect(sql), Effect::Unknown, "{sql}");
+            assert_eq!(effect(sql), SqlEffect::Unknown, "{sql}");
         }
     }
 }

@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use super::digest::QueryDigest;
-use super::effect::{self, Effect};
+use super::effect::{self, SqlEffect};
 use super::tokens::{Token, tokens};
 use super::types::GivenType;
 use crate::group::pattern::MAX_PARAMETERS;
@@ -27,7 +27,7 @@ pub struct QueryText {
     pub sql: String,
     /// The name by which the client can repeat its text and types.
     pub handle: String,
-    pub effect: Effect,
+    pub effect: SqlEffect,
     /// The reason why it is never cached, if its words show one.
     pub refusal: Option<&'static str>,
 }
@@ -82,7 +82,7 @@ impl QueryText {
         lists.sort_by_key(|list| list.start);
         // No group has the digest of a refused text, even if its types alone are the reason.
         let digest = QueryDigest::of(&refusal.map_or_else(|| sql.clone(), |reason| format!("{reason}\0{sql}")));
-        Ok(QueryText { handle: digest.handle(&lists), sql, effect: Effect::of(&tokens), refusal })
+        Ok(QueryText { handle: digest.handle(&lists), sql, effect: SqlEffect::of(&tokens), refusal })
     }
 }
 

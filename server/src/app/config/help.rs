@@ -84,7 +84,7 @@ const PAGES: &[Page] = &[
     },
     Page {
         command: "feed",
-        summary: Some("Show or remove Forebay's objects in a database"),
+        summary: None,
         examples: &["forebay feed list --origin postgres://db/shop"],
         settings: &[ORIGIN, CONFIG],
     },

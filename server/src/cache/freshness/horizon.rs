@@ -141,7 +141,7 @@ fn select_feeds(cache: &Cache, origin: &Origin) {
     let (groups, mut horizons) = (origin.groups(), cache.freshness.horizons.feeds.lock());
     for feed in MARKED {
         let is_watched =
-            groups.user_of(feed).is_some() && oldest.is_none_or(|oldest| oldest >= levels::STALENESS_LIMIT);
+            groups.answered_user_of(feed).is_some() && oldest.is_none_or(|oldest| oldest >= levels::STALENESS_LIMIT);
         let new = Horizon { watched_since: Instant::now(), mark: None, outage: None };
         horizons[feed as usize] = horizons[feed as usize].or(Some(new)).filter(|_| is_watched);
     }

@@ -38,6 +38,7 @@ fn no_part_of_a_refused_text_is_run() {
         "SELECT current_user FROM users",
         "SELECT current_setting('application_name') FROM users",
         "SELECT rolname FROM pg_authid",
+        "SELECT 1",
         "SELECT id FROM hidden",
         "SELECT id FROM secrets",
     ];

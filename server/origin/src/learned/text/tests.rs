@@ -9,7 +9,7 @@ fn comments_and_blanks_go_and_types_become_casts() {
     let text =
         parse("/* trace */ SELECT a,\n\tb -/**/-1 FROM t -- why\nWHERE a = $2 AND c = '  x' AND d = $1 ;", "1007,25");
     assert_eq!(text.sql, "SELECT a, b - -1 FROM t WHERE a = ($2::text) AND c = '  x' AND d = ($1::int4[])");
-    assert_eq!((text.refusal, text.effect), (None, Effect::Read));
+    assert_eq!((text.refusal, text.effect), (None, SqlEffect::Read));
     assert_eq!(parse(&text.sql, ""), text);
 }
 

@@ -5,8 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::levels;
 use forebay_feed::BarrierError;
-use forebay_origin::{Feed, WriteStrategy};
-use forebay_origin::{Group, Groups};
+use forebay_origin::{Feed, Groups, WriteStrategy};
 use futures_util::future::join;
 
 use super::{RETRY_PAUSE, Scope, SyncError};
@@ -25,12 +24,13 @@ pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<(), Sy
         return Err(SyncError::NoLeader);
     }
     let origin = cache.origin.as_ref().ok_or(SyncError::NoFeed)?;
-    let is_idle = || [Feed::Wal, Feed::Notify].into_iter().all(|feed| awaited_user(&origin.groups(), feed).is_none());
+    let is_idle = || [Feed::Wal, Feed::Notify].into_iter().all(|feed| origin.groups().answered_user_of(feed).is_none());
     if cache.learns_queries() && cache.core.member().is_some() && is_idle() {
         epoch::catch_up(cache).await;
     }
     let (groups, epoch) = (origin.groups(), cache.core.topology.load().epoch());
-    let user_of = |feed| awaited_user(&groups, feed).filter(|_| scope == Scope::AllFeeds || scope == Scope::Only(feed));
+    let user_of =
+        |feed| groups.answered_user_of(feed).filter(|_| scope == Scope::AllFeeds || scope == Scope::Only(feed));
     if let Some(group) = user_of(Feed::Kafka) {
         return Err(SyncError::Kafka { group: group.name.clone() });
     }
@@ -54,11 +54,6 @@ pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<(), Sy
     let reason = "the role may use neither the write-ahead log nor triggers there; `forebay check` says why, and a `-` in \
                   --tables leaves a table out";
     if groups.is_empty() { Ok(()) } else { Err(SyncError::Unfollowed { groups, reason: reason.to_owned() }) }
-}
-
-/// A group for which a barrier of the feed is needed. Nodes do not answer a learned query without rules.
-fn awaited_user(groups: &Groups, feed: Feed) -> Option<&Group> {
-    groups.user_of(feed).filter(|first| !first.is_learned() || groups.covers_queries(feed))
 }
 
 /// Other nodes may already load the keys of a new group. So its feed must know it, too.
@@ -106,7 +101,7 @@ async fn await_or_suspend(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
 /// answering them a moment later.
 fn has_lost_queries(cache: &Cache, groups: &Groups, feed: Feed) -> bool {
     if !groups.covers_queries(feed) {
-        return awaited_user(groups, feed).is_none();
+        return groups.answered_user_of(feed).is_none();
     }
     let refused = cache.freshness.view_of(feed).map(|view| view.status().refused_queries).unwrap_or_default();
     let mut answered = groups.learned().filter(|(_, rules)| rules.is_covered());
