@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 const require = createRequire(`${process.env.NODE_CLIENTS}/package.json`);
 const [password, psql, database, ...processes] = process.argv.slice(2);
 
-export const VIEWS = ["overview", "groups", "key", "changes", "cluster", "trouble"];
+export const VIEWS = ["overview", "groups", "key", "changes", "cluster", "trouble", "queries"];
 export const PHONE = { viewport: { width: 360, height: 740 }, isMobile: true, hasTouch: true };
 
 export const [frontend, ...nodes] = processes.map((words) => {

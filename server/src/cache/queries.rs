@@ -33,13 +33,16 @@ pub const OFF: &str = "the node runs without --queries";
 /// The time for which a node hands out the same check to adapters.
 const CHECK_LIFETIME: Duration = Duration::from_secs(2);
 
+/// The query by which adapters check a connection, or the reason why none can pass.
+type Check = Result<Arc<str>, String>;
+
 /// The learned queries' state at one node, besides their groups.
 #[derive(Default)]
 pub struct LearnedQueries {
     demand: Mutex<demand::Demand>,
     /// `None` unless this node is the feed leader.
     ledger: Mutex<Option<ledger::Ledger>>,
-    check: tokio::sync::Mutex<Option<(Instant, Result<Arc<str>, String>)>>,
+    check: tokio::sync::Mutex<Option<(Instant, Check)>>,
     /// True if the cluster has learned queries, and this node runs without `--queries`.
     are_lacking: AtomicBool,
 }
