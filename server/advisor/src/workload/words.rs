@@ -10,6 +10,10 @@ const OWN: &str = "it is Forebay's own, or reads the system catalog";
 /// The reason for statements whose text must not be shown, because it may have a password.
 pub(super) const NO_READ: &str = "it writes, or is no query";
 
+/// The first words of statements that manage a session. Forebay's look like the application's.
+const OF_SESSIONS: [&str; 9] =
+    ["begin", "commit", "deallocate", "release", "reset", "rollback", "savepoint", "set", "show"];
+
 /// The words that can stand between a column and a parameter that it is compared with.
 const COMPARISONS: [&str; 12] = ["=", "<", ">", "!", "@", "&", "~", "in", "like", "ilike", "between", "not"];
 const WRAPPERS: [&str; 7] = ["(", ")", "any", "all", "upper", "lower", "cast"];
@@ -40,14 +44,18 @@ impl Words {
         }
     }
 
-    /// True if the statement is Forebay's own, or reads the system catalog.
+    /// True if the statement is Forebay's own, or concerns only the system catalog or the session.
     pub(super) fn is_own(&self) -> bool {
         let is_own = |word: &String| ["__forebay", "forebay_"].iter().any(|it| word.trim_matches('"').starts_with(it));
-        let is_session = self.has(&["pg_catalog"]) && !self.has(&["from"]);
+        let reads_catalog = |pair: &[String]| (pair[0] == "from" || pair[0] == "join") && pair[1].starts_with("pg_");
+        let asks_session = self.tables().next().is_none()
+            && ["pg_catalog", "current_setting", "set_config"].iter().any(|word| self.has(&[word]));
         self.0.iter().any(is_own)
             || self.has(&["ordinality", "as", "changed"])
             || self.tables().any(|table| table.starts_with("pg_"))
-            || is_session
+            || self.0.windows(2).any(reads_catalog)
+            || asks_session
+            || OF_SESSIONS.contains(&&*self.0[0])
     }
 
     /// True if this parameter is one end of a range, as in `expires > $1`.
