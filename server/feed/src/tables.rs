@@ -190,7 +190,7 @@ impl Survey {
             let stamp = stamp_of(name, table);
             for group in &table.groups {
                 match self.covered.get_mut(group).map(|description| (is_learned_name(group), description)) {
-                    // The checkpoint must hold thousands of these, whatever their numbers of tables.
+                    // A query gets one checksum for all its tables, so that the checkpoint stays small.
                     Some((true, description)) => {
                         description[0] = format!("{:x}", SUM.checksum([&*description[0], &stamp].concat().as_bytes()));
                     }

@@ -32,7 +32,7 @@ const DISPLACEABLE_AFTER: Duration = Duration::from_secs(300);
 const FIRST_REFUSAL: Duration = Duration::from_secs(60);
 const LONGEST_REFUSAL: Duration = Duration::from_secs(3600);
 
-/// What a query counts for besides its text. It stands for its group, its plan and its task.
+/// The estimated bytes of a query's group, plan and task, which count in addition to its text.
 const BYTES_BESIDE_TEXT: usize = 1024;
 
 /// A query that a node cannot answer. Nodes send it as JSON, like the next two types.
