@@ -81,7 +81,7 @@ fn resume(guest: &Guest) {
 #[test]
 fn paused_feeds_leave_the_database_and_limit_lifetimes() {
     let groups = groups().replacen("feed = ", "reads = 'current'\nfeed = ", 1);
-    let guest = Guest::start(&format!("{USERS} {MORE_TABLES}"), &groups, &["--feed-down-ttl", "1s"]);
+    let guest = Guest::start(&format!("{USERS} {MORE_TABLES}"), &groups, &[]);
     under_load(guest, |guest, _| {
         pause(guest);
         assert!(guest.client.command("FOREBAY.SYNC").words().contains("forebay feed resume"));
@@ -89,10 +89,19 @@ fn paused_feeds_leave_the_database_and_limit_lifetimes() {
         assert_eq!(guest.get("users:2"), Reply::bulk("Bob"));
         guest.database.sql("UPDATE users SET name = 'Bo' WHERE id = 2");
         assert_eq!(guest.get("users:2"), Reply::bulk("Bo"));
+        let lifetime = guest.client.command("PTTL posts:1");
+        assert!(matches!(lifetime, Reply::Integer(0..=10_000)), "{lifetime:?}");
         pause(guest);
         resume(guest);
         let log = guest.node.process().output();
-        let wrong = [" ERROR ", "feed starts again", "still in use", "a restore may be", "no transaction in progress"];
+        let wrong = [
+            " ERROR ",
+            "feed starts again",
+            "still in use",
+            "a restore may be",
+            "no transaction in progress",
+            "may not have taken effect",
+        ];
         assert!(log.contains("feeds are paused") && !wrong.iter().any(|words| log.contains(words)), "{log}");
     });
 }

@@ -14,6 +14,8 @@
 //!    process.
 //! 5. Lifetimes go by the time of day. When it steps back, or at a new owner whose clock is behind,
 //!    entries that would live for longer than `--feed-down-ttl` from now are dropped.
+//! 6. A paused feed has lapsed until its first mark after the pause. Otherwise the time of the pause
+//!    could make it lapse just after `forebay feed resume`, with a false alarm.
 
 pub(super) mod marks;
 
@@ -142,8 +144,7 @@ fn select_feeds(cache: &Cache, origin: &Origin) {
     for feed in MARKED {
         let is_watched =
             groups.answered_user_of(feed).is_some() && oldest.is_none_or(|oldest| oldest >= levels::STALENESS_LIMIT);
-        let new = Horizon { watched_since: Instant::now(), mark: None, outage: None };
-        horizons[feed as usize] = horizons[feed as usize].or(Some(new)).filter(|_| is_watched);
+        horizons[feed as usize] = horizons[feed as usize].or_else(|| Some(Horizon::new())).filter(|_| is_watched);
     }
 }
 
@@ -187,16 +188,20 @@ fn enforce(cache: &Cache) {
     let (horizons, Some(origin)) = (&cache.freshness.horizons, &cache.origin) else { return };
     // The holder of the lock may be waiting for the shards of a long script.
     let Some(_alone) = horizons.enforcing.try_lock_for(LOCK_WAIT) else { return };
+    if origin.feeds_paused().load(Relaxed) {
+        horizons.note_pause();
+    }
     let mut due = UnixMillis::MAX;
     for feed in MARKED {
-        let exposure = horizons.feeds.lock()[feed as usize].map(|horizon| horizon.exposure());
+        let horizon = horizons.feeds.lock()[feed as usize];
+        let exposure = horizon.map(|horizon| horizon.exposure());
         // A feed that hovers around the limit must not empty its groups again and again.
         let allowed = if horizons.has_lapsed(feed) { limit(origin) / 2 } else { limit(origin) - MARGIN };
         let left = exposure.map(|exposure| allowed.saturating_sub(exposure));
         let has_lapsed = left == Some(Duration::ZERO) && cache.core.guards.has(Guard::Horizon);
         if !horizons.lapsed[feed as usize].swap(has_lapsed, Relaxed) && has_lapsed {
             revalidate_all(cache);
-            if !origin.feeds_paused().load(Relaxed) {
+            if !horizon.is_some_and(|horizon| horizon.is_paused()) {
                 warn!(
                     feed = feed.as_str(),
                     "commits of the last {} s may not have taken effect, so this node drops its loaded entries, and new \

@@ -27,11 +27,13 @@ pub(crate) struct Horizons {
 
 #[derive(Clone, Copy)]
 pub(crate) struct Horizon {
-    pub(super) watched_since: Instant,
+    watched_since: Instant,
     /// The latest mark that has taken effect.
     pub(crate) mark: Option<Instant>,
     /// The last time at which the primary did not answer.
     pub(super) outage: Option<Instant>,
+    /// The last time at which the feed was paused, until a later mark has taken effect.
+    pause: Option<Instant>,
 }
 
 impl Horizons {
@@ -40,6 +42,14 @@ impl Horizons {
     pub(crate) fn set_mark(&self, feed: Feed, mark: Instant) {
         if let Some(horizon) = &mut self.feeds.lock()[feed as usize] {
             horizon.mark = Some(mark);
+            horizon.pause.take_if(|pause| *pause < mark);
+        }
+    }
+
+    /// Notes that the feeds are paused now.
+    pub(super) fn note_pause(&self) {
+        for horizon in self.feeds.lock().iter_mut().flatten() {
+            horizon.pause = Some(Instant::now());
         }
     }
 
@@ -56,12 +66,24 @@ impl Horizons {
 }
 
 impl Horizon {
+    pub(super) fn new() -> Horizon {
+        Horizon { watched_since: Instant::now(), mark: None, outage: None, pause: None }
+    }
+
+    /// True from a pause until the first mark after it.
+    pub(super) fn is_paused(&self) -> bool {
+        self.pause.is_some()
+    }
+
     fn age(&self) -> Duration {
         self.mark.unwrap_or(self.watched_since).elapsed()
     }
 
-    /// The part of its age in which rows can have changed.
+    /// The part of its age in which rows can have changed. It has no limit for a paused feed.
     pub(crate) fn exposure(&self) -> Duration {
+        if self.is_paused() {
+            return Duration::MAX;
+        }
         self.outage.map_or(Duration::MAX, |outage| outage.elapsed()).min(self.age())
     }
 }
@@ -70,5 +92,23 @@ impl Default for Horizons {
     fn default() -> Horizons {
         let (feeds, enforcing, lapsed) = Default::default();
         Horizons { feeds, enforcing, due: UnixMillis::MAX.into(), lapsed }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_mark_from_after_a_pause_ends_it() {
+        let (horizons, before) = (Horizons::default(), Instant::now());
+        horizons.feeds.lock()[Feed::Wal as usize] = Some(Horizon::new());
+        let exposure_after = |mark| {
+            horizons.set_mark(Feed::Wal, mark);
+            horizons.feeds.lock()[Feed::Wal as usize].unwrap().exposure()
+        };
+        horizons.note_pause();
+        assert_eq!(exposure_after(before), Duration::MAX);
+        assert!(exposure_after(Instant::now() + RESOLUTION) < Duration::MAX);
     }
 }
