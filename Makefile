@@ -48,7 +48,7 @@ help:
 	@echo
 	@echo "Tools:"
 	@echo "  make bench              compare with Valkey, Redis, memcached and twemproxy (ARGS='compare --only get')"
-	@echo "                          ARGS=whole-application runs Wagtail without a cache, with Forebay and with django-cachalot"
+	@echo "                          ARGS=whole-application runs Wagtail and Strapi with and without Forebay"
 	@echo "  make proto              generate the Rust code from the .proto files"
 	@echo "  make setup              install the programs that make test needs"
 	@echo "  make check-platforms    compile for macOS and Linux on arm64"

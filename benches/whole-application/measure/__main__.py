@@ -11,8 +11,10 @@ from .application import Application, Request
 from .comparison import Comparison
 from .parts import measure_cost, measure_freshness, measure_outages
 from .report import progress
+from .strapi import Strapi
 from .wagtail import Wagtail
 
+APPLICATIONS: dict[str, type[Application]] = {"wagtail": Wagtail, "strapi": Strapi}
 USUAL_PARTS = {"cold", "warm", "freshness", "outages"}
 APPLICATION_PARTS = USUAL_PARTS | {"no-repeats", "writes"}
 LOOKUP_PARTS = {"hit", "node", "sync"}
@@ -26,6 +28,8 @@ def parse_options() -> argparse.Namespace:
     )
     parts = sorted(APPLICATION_PARTS | LOOKUP_PARTS)
     parser.add_argument("--only", nargs="+", choices=parts, default=parts, help="the parts to run")
+    names = list(APPLICATIONS)
+    parser.add_argument("--applications", nargs="+", choices=names, default=names, help="the applications to run")
     parser.add_argument("--articles", type=int, default=1500, help="articles of the site")
     parser.add_argument("--requests", type=int, default=1000, help="measured requests of a part, on each route")
     parser.add_argument("--warm-up", type=int, default=2000, help="requests between the parts cold and warm")
@@ -49,7 +53,8 @@ class Benchmark:
 
     def run(self) -> None:
         if self.parts & APPLICATION_PARTS:
-            self.run_application(Wagtail(self.options.articles))
+            for name in self.options.applications:
+                self.run_application(APPLICATIONS[name](self.options.articles))
         if self.parts & LOOKUP_PARTS:
             self.run_lookups()
 

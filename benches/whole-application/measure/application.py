@@ -48,6 +48,7 @@ class Application(ABC):
     migration: str
 
     def __init__(self, articles: int) -> None:
+        self.install()
         self.rng = random.Random(1)
         self.content = KEPT / f"{self.folder}-{articles}-{digest_of(SOURCES / self.folder)}"
         self.dump = self.content / "dump.sql"
@@ -56,6 +57,10 @@ class Application(ABC):
         self.catalog: dict[str, Any] = json.loads((self.content / "catalog.json").read_text())
         # Popularity is independent of age.
         self.articles: list[Article] = self.rng.sample(self.catalog["articles"], articles)
+
+    @abstractmethod
+    def install(self) -> None:
+        """Installs the packages that the benchmark's own environment lacks."""
 
     @abstractmethod
     def generate(self, articles: int, environment: dict[str, str]) -> None:

@@ -18,6 +18,9 @@ class Wagtail(Application):
     update = "UPDATE magazine_articlepage SET intro = md5(intro) WHERE page_ptr_id = {id}"
     migration = "ALTER TABLE magazine_articlepage ALTER intro TYPE text USING intro || '!'"
 
+    def install(self) -> None:
+        """Wagtail runs in the benchmark's own environment."""
+
     def environment(self, database_url: str, cache: str = "none", cache_url: str = "") -> dict[str, str]:
         own = {
             "DJANGO_SETTINGS_MODULE": "magazine.settings",
