@@ -106,6 +106,20 @@ fn paused_feeds_leave_the_database_and_limit_lifetimes() {
     });
 }
 
+/// With the shortest limit on staleness, that limit comes at about the end of this pause.
+#[test]
+fn the_time_of_a_pause_raises_no_alarm_after_it() {
+    let guest = Guest::start(&format!("{USERS} {MORE_TABLES}"), &groups(), &["--feed-down-ttl", "1s"]);
+    under_load(guest, |guest, _| {
+        pause(guest);
+        pause(guest);
+        resume(guest);
+        let log = guest.node.process().output();
+        let (_, since) = log.split_once("feeds are paused").expect("the log names the pause");
+        assert!(!since.contains(" ERROR ") && !since.contains("may not have taken effect"), "{log}");
+    });
+}
+
 #[test]
 fn a_pause_waits_for_a_table_that_is_in_use() {
     // The first table has triggers, and the second one `REPLICA IDENTITY FULL`.
