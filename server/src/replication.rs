@@ -302,6 +302,13 @@ impl Replication {
         self.log(slot).lock().position != Position::default()
     }
 
+    /// True if this node's data of the slot may have only a part of a command's changes, because a
+    /// full sync has replaced some entries, or an effect has failed.
+    pub fn is_between_positions(&self, slot: u16) -> bool {
+        let log = self.log(slot).lock();
+        log.resync.is_some() || log.lacks_effect
+    }
+
     /// Prefetches the logs that changes of these keys are recorded in.
     #[inline]
     pub fn prefetch_logs<'k>(&self, keys: impl IntoIterator<Item = &'k Key<'k>>) {

@@ -127,7 +127,19 @@ fn has_complete_replicas(node: &Node, topology: &Topology, command: &Command, ke
         let role = node.roles.get(key.slot());
         role.serves() || (role == Role::Replica && topology.holds_whole(key.slot()) && has_complete(key.slot()))
     };
-    command.spec.flags.contains(Flags::READONLY) && node.has_lease() && keys.iter().all(is_readable)
+    command.spec.flags.contains(Flags::READONLY)
+        && node.has_lease()
+        && keys.iter().all(is_readable)
+        && !may_see_part_of_a_transaction(node, topology, keys)
+}
+
+/// True if this node's replicas may have a transaction's change of one key, and lack that of
+/// another. A replica that has missed changes catches up slot by slot, and entry by entry. Slots
+/// have no common position, so a replica cannot tell whether two of them are equally new.
+fn may_see_part_of_a_transaction(node: &Node, topology: &Topology, keys: &[Key<'_>]) -> bool {
+    let ([first, _, ..], Some(member)) = (keys, node.member()) else { return false };
+    topology.is_together() && keys.iter().any(|key| key.slot() != first.slot())
+        || keys.iter().any(|key| member.replication.is_between_positions(key.slot()))
 }
 
 /// The `-MOVED` error for a client of the cluster port, which then asks the owner.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use forebay_redis_tests::checker::faults::Fault;
 use forebay_redis_tests::checker::guard::{Mutation, TRANSACTION_MUTATIONS};
 use forebay_redis_tests::checker::transaction_check::{self, TransactionCheck};
+use forebay_redis_tests::cluster::link_proxy::LinkConditions;
 use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
@@ -106,6 +107,46 @@ fn read_pair(client: &mut Connection, pair: &[String; 2]) -> Option<i64> {
     assert_eq!(values[0], values[1], "{pair:?}");
     values[0].text()?;
     values[0].words().parse().ok()
+}
+
+/// A replica that has missed a command gets its changes by full syncs, a few entries at a time.
+#[test]
+fn a_replica_that_catches_up_shows_all_changes_of_a_command_or_none() {
+    let options = ClusterOptions::with("--placement together --replica-reads off --node-timeout 10s");
+    let cluster = Cluster::start(ClusterOptions { has_link_proxies: true, ..options });
+    for prefix in ["{one-slot}", "many-slots"] {
+        let keys: Vec<String> = (0..10_000).map(|key| format!("{prefix}:{key}")).collect();
+        let owner = cluster.owner_of(&keys[0]);
+        let replica = cluster.others(owner)[0];
+        let (mut writer, mut reader) = (cluster.nodes[owner].connect(), cluster.nodes[replica].connect());
+        assert_eq!(reader.command("READONLY"), Reply::ok());
+        let mset = |value| format!("MSET {} {value}", keys.join(&format!(" {value} ")));
+        let mget = format!("MGET {}", keys.iter().step_by(200).cloned().collect::<Vec<_>>().join(" "));
+        let full_syncs = || cluster.nodes[owner].counter("slots_sent_whole");
+        assert_eq!(writer.command(&mset(0)), Reply::ok());
+        assert_eq!(writer.command("WAIT 2 30000"), Reply::Integer(2));
+
+        let (before, mut value) = (full_syncs(), 0);
+        // If the link is back before its proxy has read the change, the replica misses nothing.
+        let has_missed_a_change = eventually(TIMEOUT, || {
+            value += 1;
+            cluster.set_links_to(replica, LinkConditions { is_cut: true, ..LinkConditions::default() });
+            assert_eq!(writer.command(&mset(value)), Reply::ok());
+            assert_ne!(writer.command("WAIT 2 100"), Reply::Integer(2));
+            cluster.set_links(LinkConditions::default());
+            thread::scope(|scope| {
+                let synced = scope.spawn(|| writer.command("WAIT 2 30000"));
+                while !synced.is_finished() {
+                    let reply = reader.command(&mget);
+                    let values = reply.items().unwrap_or_else(|| panic!("{prefix}: {reply}"));
+                    assert!(values.iter().all(|value| *value == values[0]), "{prefix}: {reply}");
+                }
+                assert_eq!(synced.join().expect("WAIT returns"), Reply::Integer(2));
+            });
+            full_syncs() > before
+        });
+        assert!(has_missed_a_change, "{prefix}");
+    }
 }
 
 // ---- the order of transactions ------------------------------------------------------------------
