@@ -219,7 +219,7 @@ async fn a_handover_that_waits_for_a_lock_does_not_block_the_next_state() {
     let membership = &node.member().expect("a member").membership;
     let (number, state) = (*membership.number().borrow(), Arc::clone(&membership.state().borrow()));
     let (publisher, states) = watch::channel(Arc::clone(&state));
-    node.roles.set(&mut node.store.lock(0, 0), 0, Role::Frozen);
+    assert!(node.roles.freeze(&mut node.store.lock(0, 0), 0));
     let published = std::thread::scope(|scope| {
         let _reader = node.changes.borrow();
         scope.spawn(|| duties::thaw(node, &states, number.expect("a number"), &[0].into_iter().collect()));

@@ -1,8 +1,8 @@
 //! This node's role in each slot, and the slots whose entries need revalidation, because the groups
 //! ([`crate::cache::groups`]) have changed.
 
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, fence};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::Keyspace;
@@ -40,6 +40,8 @@ pub struct Roles {
     unserved: AtomicUsize,
     /// How often slots have been marked for revalidation.
     revalidations: AtomicU64,
+    /// See [`Self::moved_after`].
+    moved_at: AtomicU64,
 }
 
 /// The flag of a slot that needs revalidation.
@@ -53,6 +55,7 @@ impl Roles {
             searched: (0..SLOT_COUNT).map(|_| AtomicBool::new(role.serves())).collect(),
             unserved: AtomicUsize::new(if role.serves() { 0 } else { SLOT_COUNT.into() }),
             revalidations: AtomicU64::new(0),
+            moved_at: AtomicU64::new(0),
         }
     }
 
@@ -91,11 +94,39 @@ impl Roles {
         self.unserved.load(Relaxed) == usize::from(SLOT_COUNT)
     }
 
-    /// Sets the role. `_locked` holds the lock of the slot's shard.
+    /// The epoch at which this node last got or lost a slot, if that was after `epoch`. Roles change
+    /// before the topology does, so only this tells whether the roles that the caller has read were
+    /// those of `epoch`.
+    pub fn moved_after(&self, epoch: u64) -> Option<u64> {
+        fence(Acquire);
+        Some(self.moved_at.load(Relaxed)).filter(|moved_at| *moved_at > epoch)
+    }
+
+    /// Sets the role that the cluster's state of `epoch` gives this node. `locked` holds the lock of
+    /// the slot's shard.
     ///
     /// # Panics
     /// When there is no such slot.
-    pub fn set(&self, _locked: &mut Keyspace<'_>, slot: u16, role: Role) {
+    pub fn assign(&self, locked: &mut Keyspace<'_>, slot: u16, role: Role, epoch: u64) {
+        if self.get(slot).owns() != role.owns() {
+            self.moved_at.fetch_max(epoch, Relaxed);
+            // A thread that reads the new role without the lock must also see the epoch.
+            fence(Release);
+        }
+        self.set(locked, slot, role);
+    }
+
+    /// Stops serving the slot before its handover. False if this node does not serve it. `locked` as
+    /// with [`Self::assign`].
+    pub fn freeze(&self, locked: &mut Keyspace<'_>, slot: u16) -> bool {
+        let serves = self.get(slot).serves();
+        if serves {
+            self.set(locked, slot, Role::Frozen);
+        }
+        serves
+    }
+
+    fn set(&self, _locked: &mut Keyspace<'_>, slot: u16, role: Role) {
         match (self.get(slot).serves(), role.serves()) {
             (true, false) => drop(self.unserved.fetch_add(1, Relaxed)),
             (false, true) => drop(self.unserved.fetch_sub(1, Relaxed)),
@@ -112,13 +143,13 @@ impl Roles {
         self.by_slot[usize::from(slot)].load(Relaxed) & NEEDS_REVALIDATION != 0
     }
 
-    /// Marks the slot as needing revalidation. `_locked` as with [`Self::set`].
+    /// Marks the slot as needing revalidation. `_locked` as with [`Self::assign`].
     pub fn mark_for_revalidation(&self, _locked: &mut Keyspace<'_>, slot: u16) {
         self.revalidations.fetch_add(1, Relaxed);
         self.by_slot[usize::from(slot)].fetch_or(NEEDS_REVALIDATION, Relaxed);
     }
 
-    /// Notes that the slot was revalidated. `_locked` as with [`Self::set`].
+    /// Notes that the slot was revalidated. `_locked` as with [`Self::assign`].
     pub fn clear(&self, _locked: &mut Keyspace<'_>, slot: u16) {
         self.by_slot[usize::from(slot)].fetch_and(!NEEDS_REVALIDATION, Relaxed);
         self.searched[usize::from(slot)].store(self.get(slot).serves(), Relaxed);
@@ -162,6 +193,22 @@ mod tests {
             assert_eq!(roles.is_owned_alone(7), role == Role::Owned);
             assert!(roles.is_owned_alone(8));
         }
+    }
+
+    #[test]
+    fn only_getting_or_losing_a_slot_counts_as_a_move() {
+        let (store, roles) = (Store::new(StoreConfig::default()), Roles::all(Role::Away));
+        let assign = |role, epoch| roles.assign(&mut store.lock(7, 0), 7, role, epoch);
+        assign(Role::Replica, 2);
+        assert_eq!(roles.moved_after(1), None);
+        assign(Role::Shared, 3);
+        assert_eq!((roles.moved_after(2), roles.moved_after(3)), (Some(3), None));
+        assert!(roles.freeze(&mut store.lock(7, 0), 7));
+        assign(Role::Shared, 4);
+        assert_eq!(roles.moved_after(3), None, "the handover was given up");
+        assign(Role::Replica, 5);
+        assert_eq!(roles.moved_after(4), Some(5));
+        assert!(!roles.freeze(&mut store.lock(7, 0), 7));
     }
 
     #[test]

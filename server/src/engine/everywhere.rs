@@ -1,4 +1,9 @@
 //! Commands about all keys: every node runs them on its own keys, and the replies are merged.
+//!
+//! **Invariant.** *The parts of a command such as KEYS or FLUSHALL cover each slot exactly once.* The
+//! sender chooses a topology in which each slot has one owner. A node's part counts only if the node
+//! had applied that topology before the part began, and has got or lost no slot by a later one until
+//! the part has ended. Otherwise the sender starts over.
 
 use std::sync::Arc;
 
@@ -37,9 +42,8 @@ impl Engine {
         }
     }
 
-    /// Asks all members. Starts over if a member could not be reached. Also starts over if the
-    /// topology changed during a write, because a slot that was moving may have been left out. So a
-    /// write may run twice on a node.
+    /// Asks all members. Starts over if a member could not be reached. Also starts over if a slot
+    /// has moved meanwhile, so a write may run twice on a node.
     async fn run_on_all(
         &self,
         session: &mut Session,
@@ -58,7 +62,6 @@ impl Engine {
                 self.topology_with_owners(skips_lost, patience).await.map_err(|down| error(down, is_begun))?;
             let members: Vec<_> = topology.nodes().iter().filter(|member| may_own(member)).collect();
             match self.run_on_members(session, args, reply.protocol(), &topology, &members).await? {
-                Parts::Answered(_) if writes && self.has_changed_since(&topology, patience).await => is_begun = true,
                 Parts::Answered(parts) => {
                     let mut merged = Merged::of(merge, 0);
                     is_begun |= writes && parts.iter().any(|part| !part.starts_with(b"-"));
@@ -165,6 +168,9 @@ impl Engine {
         if let Some(error) = failed {
             return Err(error);
         }
+        if command.covers_all_slots() {
+            again = again.max(self.node.roles.moved_after(topology.epoch()));
+        }
         let has_replies = !parts.is_empty();
         Ok(again.map_or(Parts::Answered(parts), |epoch| Parts::Again { epoch, has_replies }))
     }
@@ -190,13 +196,6 @@ impl Engine {
         }
     }
 
-    /// True if the topology has changed since `topology`, and the request has time for another
-    /// attempt.
-    async fn has_changed_since(&self, topology: &Topology, patience: &mut Patience) -> bool {
-        let epoch = self.node.topology.load().epoch();
-        epoch != topology.epoch() && self.wait_for_epoch(epoch, patience).await
-    }
-
     /// As [`Engine::wait_for_epoch`], but returns an error.
     ///
     /// # Errors
@@ -210,8 +209,8 @@ impl Engine {
 pub(super) enum Parts {
     /// One reply for each member, in the order in which they were asked.
     Answered(Vec<Bytes>),
-    /// A member could not be asked. Try again when the topology has reached this epoch.
-    /// `has_replies` is true if other members have run the request.
+    /// A member could not be asked, or a slot has moved. Try again when the topology has reached this
+    /// epoch. `has_replies` is true if some members have run the request.
     Again { epoch: u64, has_replies: bool },
 }
 

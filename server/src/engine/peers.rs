@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 
 use super::batch::{BATCH_REQUESTS, Keys, Requests};
 use super::forward::{PackedAnswers, ReceivedBundle};
+use super::patience::Patience;
 use super::replica_host::ReplicationHost;
 use super::{Engine, Step, Withheld};
 use crate::base::peer_topic::PeerTopic;
@@ -21,7 +22,6 @@ use crate::cache::freshness::audit::verify;
 use crate::cache::freshness::{horizon, meter, sync};
 use crate::cache::queries;
 use crate::command::call::command::Command;
-use crate::command::call::spec::Flags;
 use crate::command::session::{EntryPort, Session};
 use crate::core::reads;
 use crate::observe::inspect;
@@ -338,8 +338,13 @@ impl Bundle {
             let bytes = self.received.requests.clone();
             let Request { frame, bytes: own } = std::mem::take(&mut self.buffers.requests[at]);
             let args = frame.shared_args(&bytes);
-            let step = engine.finish(&mut self.session, args, &mut self.buffers.reply, wait).await;
-            let mut step = self.unless_moved(engine, Some(engine.resolved(args)), step);
+            let command = engine.resolved(args);
+            let step = if command.covers_all_slots() && !self.catches_up(engine).await {
+                Step::Misplaced { epoch: self.epoch }
+            } else {
+                engine.finish(&mut self.session, args, &mut self.buffers.reply, wait).await
+            };
+            let mut step = self.unless_moved(engine, Some(command), step);
             if let Some(epoch) = self.has_former_users(engine) {
                 self.buffers.reply.clear();
                 step = Step::Misplaced { epoch };
@@ -352,27 +357,27 @@ impl Bundle {
         }
     }
 
+    /// Waits a moment for the sender's topology. False if this node still has an older one.
+    async fn catches_up(&mut self, engine: &Engine) -> bool {
+        engine.wait_for_epoch(self.epoch, &mut Patience::new(EntryPort::Peer)).await;
+        engine.node().topology.load().epoch() >= self.epoch
+    }
+
     /// The epoch of the users, if they have changed since the sender screened these reads. This
     /// node would forward them with its own epoch, which hides that from the owner.
     fn has_former_users(&self, engine: &Engine) -> Option<u64> {
         Some(engine.node().users.changed_at()).filter(|epoch| self.session.caller.is_relayed && self.epoch < *epoch)
     }
 
-    /// A write about all keys counts only if the topology did not change. Otherwise a slot may have
-    /// moved while the nodes ran their parts, so that no part included it. After a change, the
-    /// request is answered as misplaced, and the sender repeats it.
+    /// A part of a request about all keys counts only if this node still has the slots of the sender's
+    /// topology ([`super::everywhere`]). Otherwise it is answered as misplaced, and the sender repeats it.
     fn unless_moved(&mut self, engine: &Engine, command: Option<&Command>, step: Step) -> Step {
-        let is_about_all = |command: &Command| command.spec.everywhere.is_some();
-        if !command.is_some_and(|command| is_about_all(command) && command.spec.flags.contains(Flags::WRITE)) {
+        if !command.is_some_and(Command::covers_all_slots) || !matches!(step, Step::Done) {
             return step;
         }
-        match engine.node().topology.load().epoch() {
-            epoch if epoch != self.epoch && matches!(step, Step::Done) => {
-                self.buffers.reply.clear();
-                Step::Misplaced { epoch }
-            }
-            _ => step,
-        }
+        let Some(epoch) = engine.node().roles.moved_after(self.epoch) else { return step };
+        self.buffers.reply.clear();
+        Step::Misplaced { epoch }
     }
 
     fn send(&mut self, engine: &Engine, released: Result<(), Withheld>, answer: Answer) {

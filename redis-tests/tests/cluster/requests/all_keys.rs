@@ -1,11 +1,15 @@
 //! Commands that need several nodes, also while nodes join, leave and die.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
 
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::reply::Reply;
+use forebay_redis_tests::stop_on_drop::StopOnDrop;
 
 /// The number of keys that exist throughout a scan, and how many of them share a slot.
 const KEYS: usize = 2_000;
@@ -36,6 +40,40 @@ fn flushall_empties_slots_that_are_moving() {
             rounds += 1;
         }
         println!("FLUSHALL ran {rounds} times while a node joined");
+    }
+}
+
+/// With one copy, the former owner of a slot drops its keys. With three, it keeps them as a replica.
+#[test]
+fn keys_of_moving_slots_are_listed_and_counted_once() {
+    for copies in [1, 3] {
+        let mut cluster = Cluster::start(ClusterOptions::with(&format!("--copies {copies}")));
+        let mut client = cluster.nodes[0].connect();
+        let keys: String = (0..KEYS).map(|n| format!("SET key:{n} x\r\n")).collect();
+        client.send(keys.as_bytes()).expect("the node reads");
+        (0..KEYS).for_each(|_| assert_eq!(client.read_raw().expect("a reply"), b"+OK\r\n"));
+        let (clients, is_done) = ([0, 1].map(|node| cluster.nodes[node].connect()), &AtomicBool::new(false));
+        thread::scope(|scope| {
+            for client in clients {
+                scope.spawn(move || count_until(client, is_done));
+            }
+            let _stop = StopOnDrop::new(is_done);
+            let added = cluster.add();
+            cluster.await_settled();
+            let id = cluster.nodes[added].connect().command("CLUSTER MYID").words();
+            cluster.command(0, &["drain", &id]).expect("the node is drained");
+            cluster.await_settled_with(3);
+        });
+    }
+}
+
+/// Checks again and again that DBSIZE, KEYS and SCAN each find [`KEYS`] keys.
+fn count_until(mut client: Connection, is_done: &AtomicBool) {
+    while !is_done.load(Relaxed) {
+        assert_eq!(client.command("DBSIZE"), Reply::Integer(KEYS as i64));
+        assert_eq!(client.command("KEYS *").items().map(<[Reply]>::len), Some(KEYS), "KEYS");
+        let scanned = client.command("SCAN 0 COUNT 100000");
+        assert_eq!(scanned.items().and_then(|items| items[1].items()).map(<[Reply]>::len), Some(KEYS), "SCAN");
     }
 }
 

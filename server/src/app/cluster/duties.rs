@@ -232,12 +232,7 @@ fn shows(state: &ClusterState, change: &StateChange, applied: &Applied) -> bool 
 }
 
 fn freeze(node: &Node, slot: u16) -> bool {
-    let mut keyspace = node.store.lock(slot, node.clock.unix_millis());
-    let serves = node.roles.get(slot).serves();
-    if serves {
-        node.roles.set(&mut keyspace, slot, Role::Frozen);
-    }
-    serves
+    node.roles.freeze(&mut node.store.lock(slot, node.clock.unix_millis()), slot)
 }
 
 /// Sets each frozen slot to its role in the latest state. The state is read under the slot's lock,
@@ -249,8 +244,9 @@ pub fn thaw(node: &Node, states: &watch::Receiver<Arc<ClusterState>>, number: No
     for slot in slots.iter() {
         let mut keyspace = node.store.lock(slot, node.clock.unix_millis());
         if node.roles.get(slot) == Role::Frozen {
-            let role = role(states.borrow().slot(slot), number);
-            node.roles.set(&mut keyspace, slot, role);
+            let state = Arc::clone(&states.borrow());
+            let role = role(state.slot(slot), number);
+            node.roles.assign(&mut keyspace, slot, role, state.epoch());
             if role.serves() {
                 // For a while the slot may have belonged to another node with other groups.
                 sweep::mark_for_revalidation(&node.cache, &mut keyspace, slot);

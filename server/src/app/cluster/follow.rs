@@ -80,7 +80,7 @@ pub async fn follow(
                 before = Some((number, Arc::clone(&state)));
             }
             None => {
-                clear_roles(&node);
+                clear_roles(&node, state.epoch());
                 before = None;
             }
         }
@@ -119,7 +119,7 @@ fn apply_roles(
         // A frozen slot stays frozen while this node owns it. The task that froze it thaws it.
         let before = node.roles.get(slot);
         if before != Role::Frozen || !role.serves() {
-            node.roles.set(keyspace, slot, role);
+            node.roles.assign(keyspace, slot, role, state.epoch());
         }
         if role.serves() && !before.owns() {
             // This node may have owned the slot earlier, and begun loads then. They may lack
@@ -150,11 +150,11 @@ fn is_alone(state: &ClusterState) -> bool {
 }
 
 /// Removes all roles while this process is not a member.
-fn clear_roles(node: &Node) {
+fn clear_roles(node: &Node, epoch: u64) {
     for slot in 0..SLOT_COUNT {
         if node.roles.get(slot) != Role::Away {
             let mut keyspace = node.store.lock(slot, node.clock.unix_millis());
-            node.roles.set(&mut keyspace, slot, Role::Away);
+            node.roles.assign(&mut keyspace, slot, Role::Away, epoch);
         }
     }
 }

@@ -53,6 +53,13 @@ impl Command {
         self.spec.flags.contains(Flags::INTERNAL)
     }
 
+    /// True if the nodes' parts of the command must cover each slot exactly once, as those of KEYS and
+    /// FLUSHALL. The nodes' own commands check their slots themselves.
+    pub fn covers_all_slots(&self) -> bool {
+        let uses_keys = self.spec.flags.intersects(Flags::READONLY.union(Flags::WRITE));
+        self.spec.everywhere.is_some() && uses_keys && !self.is_internal()
+    }
+
     /// True if a second run does no harm: for reads, and for most commands that nodes send each
     /// other.
     pub fn can_repeat(&self) -> bool {

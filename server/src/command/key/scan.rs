@@ -127,6 +127,10 @@ fn scan_own(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         }
         (slot, position) = (slot + 1, 0);
     }
+    // A slot that has left this node may be empty here, although the topology still lists it.
+    if call.node.roles.moved_after(topology.epoch()).is_some() {
+        return Ok(Flow::Unsettled);
+    }
     call.reply.array(5);
     for number in [topology.epoch() as i64, slot.into(), position as i64, i64::from(*PROCESS)] {
         call.reply.integer(number);
