@@ -125,7 +125,7 @@ impl Origin {
                 query_targets,
                 are_feeds_paused: Arc::default(),
                 feed_endpoint,
-                groups: ArcSwap::from_pointee(Groups::new(0, Vec::new())),
+                groups: ArcSwap::default(),
                 current_groups: watch::Sender::default(),
                 has_groups: AtomicBool::new(false),
                 writes: AtomicBool::new(false),

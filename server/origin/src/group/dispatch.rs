@@ -1,5 +1,7 @@
 //! Finds the group of a key. This takes nanoseconds, even if no group has the key.
 
+use std::sync::Arc;
+
 use crate::group::GroupId;
 use crate::group::pattern::{Captures, KeyPattern};
 
@@ -34,9 +36,11 @@ impl<'k> GroupMatch<'k> {
 #[derive(Debug)]
 pub(crate) struct Dispatch {
     /// In the order of the file.
-    patterns: Vec<(GroupId, KeyPattern)>,
+    patterns: Arc<[KeyPattern]>,
+    /// The group of each pattern.
+    ids: Vec<GroupId>,
     /// `nodes[0]` is the root.
-    nodes: Vec<TrieNode>,
+    nodes: Arc<[TrieNode]>,
 }
 
 #[derive(Debug, Default)]
@@ -47,16 +51,18 @@ struct TrieNode {
 }
 
 impl Dispatch {
-    /// Indexes the patterns of groups.
-    pub(crate) fn new(patterns: impl IntoIterator<Item = (GroupId, KeyPattern)>) -> Self {
-        let mut dispatch = Dispatch { patterns: Vec::new(), nodes: vec![TrieNode::default()] };
-        let patterns: Vec<_> = patterns.into_iter().collect();
-        for (place, (_, pattern)) in (0..).zip(&patterns) {
-            let node = dispatch.grow(pattern.prefix());
-            dispatch.nodes[node].ending.push(place);
+    /// Indexes the patterns of groups. If only their ids are new, it shares the trie.
+    pub(crate) fn replaced_by<'p>(&self, groups: impl Iterator<Item = (GroupId, &'p KeyPattern)>) -> Dispatch {
+        let (ids, patterns): (Vec<_>, Vec<_>) = groups.unzip();
+        if self.patterns.iter().eq(patterns.iter().copied()) {
+            return Dispatch { patterns: Arc::clone(&self.patterns), ids, nodes: Arc::clone(&self.nodes) };
         }
-        dispatch.patterns = patterns;
-        dispatch
+        let mut nodes = vec![TrieNode::default()];
+        for (place, pattern) in (0..).zip(&patterns) {
+            let node = grow(&mut nodes, pattern.prefix());
+            nodes[node].ending.push(place);
+        }
+        Dispatch { patterns: patterns.into_iter().cloned().collect(), ids, nodes: nodes.into() }
     }
 
     /// The first group whose pattern matches `key`.
@@ -74,7 +80,7 @@ impl Dispatch {
                 None => break,
             }
         }
-        best.map(|(place, captures)| GroupMatch { group: self.patterns[usize::from(place)].0, captures, key })
+        best.map(|(place, captures)| GroupMatch { group: self.ids[usize::from(place)], captures, key })
     }
 
     #[inline]
@@ -82,21 +88,26 @@ impl Dispatch {
         node.ending
             .iter()
             .take_while(|place| **place < below)
-            .find_map(|place| Some((*place, self.patterns[usize::from(*place)].1.matches(key)?)))
+            .find_map(|place| Some((*place, self.patterns[usize::from(*place)].matches(key)?)))
     }
+}
 
-    /// The node at the end of `prefix`. Missing nodes are added.
-    fn grow(&mut self, prefix: &[u8]) -> usize {
-        prefix.iter().fold(0, |at, byte| match self.nodes[at].child(*byte) {
-            Some(child) => child,
-            None => {
-                let child = self.nodes.len();
-                self.nodes.push(TrieNode::default());
-                self.nodes[at].children.push((*byte, child as u32));
-                child
-            }
-        })
+impl Default for Dispatch {
+    fn default() -> Dispatch {
+        Dispatch { patterns: Arc::default(), ids: Vec::new(), nodes: Arc::new([TrieNode::default()]) }
     }
+}
+
+/// The node at the end of `prefix`. Missing nodes are added.
+fn grow(nodes: &mut Vec<TrieNode>, prefix: &[u8]) -> usize {
+    prefix.iter().fold(0, |at, byte| {
+        nodes[at].child(*byte).unwrap_or_else(|| {
+            let child = nodes.len();
+            nodes.push(TrieNode::default());
+            nodes[at].children.push((*byte, child as u32));
+            child
+        })
+    })
 }
 
 impl TrieNode {
@@ -114,7 +125,7 @@ mod tests {
 
     /// The id of each group is its index.
     fn indexed(patterns: Vec<KeyPattern>) -> Dispatch {
-        Dispatch::new((0..).map(GroupId).zip(patterns))
+        Dispatch::default().replaced_by((0..).map(GroupId).zip(&patterns))
     }
 
     fn dispatch(patterns: &[&str]) -> Dispatch {
@@ -131,6 +142,13 @@ mod tests {
         assert_eq!(group("x"), Some(3));
         assert_eq!(group("x:y"), None);
         assert_eq!(group(""), None);
+    }
+
+    #[test]
+    fn the_same_patterns_can_get_other_ids() {
+        let (before, pattern) = (dispatch(&["a:{x}"]), KeyPattern::parse("a:{x}").unwrap());
+        let after = before.replaced_by([(GroupId(7), &pattern)].into_iter());
+        assert_eq!([before, after].map(|it| it.find(b"a:1").unwrap().group.0), [0, 7]);
     }
 
     #[test]

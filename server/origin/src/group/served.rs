@@ -30,7 +30,7 @@ use crate::targets::AllowedTargets;
 use crate::write::batch::GroupWrites;
 
 /// All groups at one moment. Its lists have only the declared groups, unless their names say otherwise.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Groups {
     version: u64,
     dispatch: Dispatch,
@@ -78,6 +78,8 @@ pub(crate) struct Served {
     pub(crate) id: GroupId,
     /// The id that the group had before its first invalidation.
     pub(crate) first_id: GroupId,
+    /// See [`GroupConfig::fingerprint`].
+    pub(crate) fingerprint: u16,
     pub(crate) rules: Rules,
     pub(crate) load: Arc<GroupLoad>,
     /// `None` if it has no statement for writes.
@@ -115,13 +117,6 @@ impl Queue {
 }
 
 impl Rules {
-    /// `generation` is the number of times that the group was invalidated. With a new generation,
-    /// all older entries are outdated.
-    pub(crate) fn of(group: GroupConfig, generation: u16) -> Self {
-        let definition = group.fingerprint().wrapping_add(generation);
-        Rules { definition, group: Arc::new(group), unfollowed_ttl: None, is_suspended: false, derived: None }
-    }
-
     /// For a learned group: true while its feed reports all its changes. Only then does it answer.
     pub fn is_covered(&self) -> bool {
         self.derived.is_some()
@@ -160,7 +155,7 @@ impl Served {
     pub(crate) fn with(&self, id: GroupId, rules: Rules) -> Served {
         let (load, writes) = (Arc::clone(&self.load), self.writes.clone());
         let (queue, primary_queue) = (Arc::clone(&self.queue), Arc::clone(&self.primary_queue));
-        Served { id, first_id: self.first_id, rules, load, writes, queue, primary_queue }
+        Served { id, first_id: self.first_id, fingerprint: self.fingerprint, rules, load, writes, queue, primary_queue }
     }
 
     pub(crate) fn queue_for(&self, allowed: AllowedTargets) -> &Queue {
@@ -178,12 +173,13 @@ impl Served {
 }
 
 impl Groups {
-    pub(crate) fn new(version: u64, served: Vec<Arc<Served>>) -> Self {
+    /// The groups that take the place of these.
+    pub(crate) fn replaced_by(&self, version: u64, served: Vec<Arc<Served>>) -> Groups {
         let declared = served.partition_point(|served| !served.rules.group.is_learned());
         let digest = |place: usize| Some((QueryDigest::of_key(served[place].rules.group.key.prefix())?, place));
         let covers_queries =
             |feed| served[declared..].iter().any(|it| it.rules.is_covered() && it.rules.group.feed == Some(feed));
-        let patterns = served[..declared].iter().map(|served| (served.id, served.rules.group.key.clone()));
+        let patterns = served[..declared].iter().map(|served| (served.id, &served.rules.group.key));
         let user_of = |feed| served.iter().position(|served| served.rules.group.change_feed() == Some(feed));
         let groups = || served.iter().map(|served| &*served.rules.group);
         let without_feed = groups().filter(|group| group.is_of_table && group.change_feed().is_none());
@@ -196,7 +192,7 @@ impl Groups {
             has_write_behind: groups().any(|group| group.write == WriteStrategy::Behind),
             tables_without_feed: without_feed.map(|group| group.name.clone()).collect(),
             feed_users: [Feed::Wal, Feed::Notify, Feed::Kafka].map(user_of),
-            dispatch: Dispatch::new(patterns),
+            dispatch: self.dispatch.replaced_by(patterns),
             by_id: served.iter().enumerate().map(|(place, served)| (served.id, place)).collect(),
             served,
         }

@@ -16,7 +16,7 @@ use crate::config::OriginConfig;
 use crate::config::fault::Fault;
 use crate::endpoint::ReturnPolicy;
 use crate::group::faults::faults_of;
-use crate::group::served::{Groups, Queue, Rules, Served, Unfollowed};
+use crate::group::served::{Queue, Rules, Served, Unfollowed};
 use crate::group::text::length;
 use crate::group::{Feed, GroupConfig, GroupId, Reads, WriteStrategy};
 use crate::load::batch::{Arrivals, BatchLimits, Batcher, Loader};
@@ -50,15 +50,16 @@ impl Origin {
     /// in use.
     pub fn replace(&self, groups: Vec<GroupConfig>, version: u64) -> BoxFuture<'_, Result<(), Vec<Fault>>> {
         async move {
-            let faults = faults_of(&self.config, &groups[..groups.partition_point(|group| !group.is_learned())]);
+            let mut batchers = self.batchers.lock().await;
+            let before = self.groups.load_full();
+            let declared = &groups[..groups.partition_point(|group| !group.is_learned())];
+            let faults = if before.iter().eq(declared) { Vec::new() } else { faults_of(&self.config, declared) };
             if !faults.is_empty() {
                 return Err(faults);
             }
-            let mut batchers = self.batchers.lock().await;
             if batchers.is_closed {
                 return Ok(());
             }
-            let before = self.groups.load_full();
             // Everything that can fail runs first. A later error would have to stop the batchers
             // that are started below.
             let loads = groups.iter().map(|group| match before.unchanged(group) {
@@ -73,7 +74,7 @@ impl Origin {
             let served = groups.into_iter().zip(loads).zip(writes).map(|((group, load), writes)| {
                 match (load, before.unchanged(&group)) {
                     (None, Some(unchanged)) => {
-                        let rules = self.rules_of(&batchers, group);
+                        let rules = self.rules_of(&batchers, Arc::new(group), unchanged.fingerprint);
                         Arc::new(Served { writes, ..unchanged.with(unchanged.id, rules) })
                     }
                     (load, _) => {
@@ -82,7 +83,7 @@ impl Origin {
                     }
                 }
             });
-            let after = Groups::new(version, served.collect());
+            let after = before.replaced_by(version, served.collect());
             let gone: Vec<_> =
                 before.all().iter().filter(|served| after.served(served.id).is_none()).map(Arc::clone).collect();
             self.has_groups.store(!after.is_empty(), Relaxed);
@@ -147,7 +148,8 @@ impl Origin {
         load: Arc<GroupLoad>,
         writes: Option<Arc<GroupWrites>>,
     ) -> Served {
-        let rules = self.rules_of(batchers, group);
+        let fingerprint = group.fingerprint();
+        let rules = self.rules_of(batchers, Arc::new(group), fingerprint);
         let targets = self.targets_of(&rules);
         let queue = self.start_batcher(batchers, &load, targets, AllowedTargets::All);
         let primary_queue = match targets.len() {
@@ -155,18 +157,18 @@ impl Origin {
             _ => self.start_batcher(batchers, &load, targets, AllowedTargets::Primary),
         };
         let id = batchers.new_id();
-        Served { id, first_id: id, rules, load, writes, queue, primary_queue }
+        Served { id, first_id: id, fingerprint, rules, load, writes, queue, primary_queue }
     }
 
-    fn rules_of(&self, batchers: &Batchers, group: GroupConfig) -> Rules {
+    fn rules_of(&self, batchers: &Batchers, group: Arc<GroupConfig>, fingerprint: u16) -> Rules {
         let is_unfollowed = group.change_feed().is_some() && batchers.unfollowed.groups.contains(&group.name);
-        let generation = batchers.generation(&group.name);
         let derived = group.change_feed().and_then(|feed| batchers.derived[feed as usize].get(&group.name)).cloned();
         Rules {
             unfollowed_ttl: is_unfollowed.then_some(self.config.feed_down_ttl),
             is_suspended: is_unfollowed && batchers.unfollowed.suspended.contains(&group.name),
             derived,
-            ..Rules::of(group, generation)
+            definition: fingerprint.wrapping_add(batchers.generation(&group.name)),
+            group,
         }
     }
 
@@ -193,10 +195,13 @@ impl Origin {
 
     fn renew_rules(&self, batchers: &Batchers) {
         let before = self.groups.load_full();
-        let renewed =
-            |served: &Arc<Served>| served.with(served.id, self.rules_of(batchers, (*served.rules.group).clone()));
-        let after = before.all().iter().map(renewed).map(Arc::new).collect();
-        self.groups.store(Arc::new(Groups::new(before.version(), after)));
+        let after = before.all().iter().map(|served| self.renewed(batchers, served, served.id)).collect();
+        self.groups.store(Arc::new(before.replaced_by(before.version(), after)));
+    }
+
+    /// The same group with its present rules.
+    fn renewed(&self, batchers: &Batchers, served: &Served, id: GroupId) -> Arc<Served> {
+        Arc::new(served.with(id, self.rules_of(batchers, Arc::clone(&served.rules.group), served.fingerprint)))
     }
 
     /// Starts a batcher for a group, and returns its queue.
@@ -242,12 +247,12 @@ impl Origin {
                 true => Arc::clone(served),
                 false => {
                     *served.load.invalidated_at.lock() = Instant::now();
-                    let rules = self.rules_of(&batchers, (*served.rules.group).clone());
-                    Arc::new(served.with(batchers.new_id(), rules))
+                    let id = batchers.new_id();
+                    self.renewed(&batchers, served, id)
                 }
             });
         }
-        self.groups.store(Arc::new(Groups::new(before.version(), after)));
+        self.groups.store(Arc::new(before.replaced_by(before.version(), after)));
         true
     }
 }
