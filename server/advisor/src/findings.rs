@@ -12,7 +12,7 @@ const RECHECKS: usize = 4;
 #[derive(Debug, Default)]
 pub struct GroupFindings {
     by_name: BTreeMap<String, Checked>,
-    /// The findings of the last check that concern no group.
+    /// The findings since the last [`Self::due`] that concern no group.
     general: Vec<Fault>,
     checks: u64,
 }
@@ -28,6 +28,7 @@ struct Checked {
 impl GroupFindings {
     /// The groups that need a check. Forgets all groups that are not among `groups`.
     pub fn due(&mut self, groups: &[GroupConfig]) -> Vec<GroupConfig> {
+        self.general.clear();
         let present: BTreeMap<&String, &GroupConfig> = groups.iter().map(|group| (&group.name, group)).collect();
         self.by_name.retain(|name, checked| present.get(name).is_some_and(|group| **group == checked.group));
         let mut faulty = Vec::from_iter(self.by_name.values().filter(|checked| !checked.faults.is_empty()));
@@ -40,13 +41,13 @@ impl GroupFindings {
     /// Notes the findings of a check of these groups.
     pub fn record(&mut self, groups: Vec<GroupConfig>, faults: Vec<Fault>) {
         self.checks += 1;
-        self.general.clear();
         for group in groups {
             self.by_name.insert(group.name.clone(), Checked { group, faults: Vec::new(), turn: self.checks });
         }
         for fault in faults {
             match fault.group().and_then(|name| self.by_name.get_mut(name)) {
                 Some(checked) => checked.faults.push(fault),
+                None if self.general.contains(&fault) => {}
                 None => self.general.push(fault),
             }
         }

@@ -92,9 +92,12 @@ impl GroupsService {
         own: &Arc<GroupSets>,
         wanted: &Arc<ApplyGroups>,
     ) -> Result<Option<AppliedGroups>, GroupsError> {
-        let (planning, former) = ((self.present(), Arc::clone(own), Arc::clone(wanted)), version_of(&state));
+        let (used, former) = (self.cache.origin.as_ref().map(|origin| origin.groups()), version_of(&state));
+        let present = used.as_ref().map_or_else(|| self.present(), |used| used.iter().cloned().collect());
+        let (is_agreed, own_groups, request) =
+            (used.map(|used| used.version()) == former, Arc::clone(own), Arc::clone(wanted));
         let Change { before, after, text, needed, mut applied } =
-            compute(move || Change::plan(&state, planning.0, &planning.1, &planning.2)).await?;
+            compute(move || Change::plan(&state, present, is_agreed, &own_groups, &request)).await?;
         let former = former.unwrap_or_default();
         if wanted.is_dry_run {
             return Ok(Some(applied));
@@ -138,7 +141,7 @@ impl GroupsService {
         let source = wanted.set.iter().fold(source, |source, set| format!("{source}, set {set}"));
         let now = self.cache.core.clock.unix().as_secs();
         let change = compute(move || {
-            let mut history = History::of(&state);
+            let mut history = History::stored(&state);
             if !history.versions.contains_key(&former) {
                 history.add(
                     former,
@@ -148,7 +151,7 @@ impl GroupsService {
                 );
             }
             history.add(former + 1, &after, source, Some(now));
-            history.into_change()
+            history.with_present(&state).into_change()
         });
         let Ok(Applied::Done { epoch }) = membership.propose(change.await).await else {
             return Some("`forebay groups history` may lack the time and the file of this version".to_owned());
@@ -209,15 +212,20 @@ struct Change {
 }
 
 impl Change {
-    /// `present` are the groups that the node uses, and `own` are those of the request.
+    /// `present` are the groups that the node uses, and `own` are those of the request. If the
+    /// present ones are those of `state`, its text need not be parsed.
     fn plan(
         state: &ClusterState,
         present: Vec<GroupConfig>,
+        is_agreed: bool,
         own: &GroupSets,
         wanted: &ApplyGroups,
     ) -> Result<Change, GroupsError> {
         let (tables, configured): (Vec<_>, Vec<_>) = present.into_iter().partition(|group| group.is_of_table);
         let before = match state.groups().map(|agreed| &*agreed.text).or(file::shared(state).map(|(_, text)| text)) {
+            Some(text) if is_agreed && state.groups().is_some() => {
+                GroupSets { groups: configured, sets: sets_in(text) }
+            }
             Some(text) => GroupSets::parse(text)
                 .or_else(|all| if wanted.set.is_none() { Ok(GroupSets::default()) } else { Err(faults(all)) })?,
             None => GroupSets { groups: configured, ..GroupSets::default() },

@@ -22,6 +22,9 @@ use crate::core::member::settings::GROUPS;
 /// Faults of the agreed groups have this text in place of a file name.
 pub(super) const AGREED: &str = "agreed groups";
 
+/// New groups end the check of the former ones. The next check repeats the work for at most this many.
+const GROUPS_OF_CHECK: usize = 64;
+
 /// Takes over the groups of each new cluster state.
 pub struct Follower {
     cache: Arc<Cache>,
@@ -217,15 +220,17 @@ async fn check(
     groups: Vec<GroupConfig>,
 ) {
     let due = findings.lock().due(&groups);
-    let report = forebay_advisor::check_groups(&origin, due.clone()).await;
-    for fault in &report.faults {
-        warn!(version, "a group cannot be loaded here: {}", one_line(fault));
+    for groups in due.chunks(GROUPS_OF_CHECK) {
+        let report = forebay_advisor::check_groups(&origin, groups.to_vec()).await;
+        for fault in &report.faults {
+            warn!(version, "a group cannot be loaded here: {}", one_line(fault));
+        }
+        if report.primary_unreachable.is_some() {
+            break;
+        }
+        findings.lock().record(groups.to_vec(), report.faults);
     }
-    let mut findings = findings.lock();
-    if report.primary_unreachable.is_none() {
-        findings.record(due, report.faults);
-    }
-    let faults = findings.all();
+    let faults = findings.lock().all();
     if !faults.is_empty() {
         cache.groups.publish(AgreedGroups { version, faults });
     }

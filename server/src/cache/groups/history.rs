@@ -38,18 +38,26 @@ pub struct KeptVersion {
 impl History {
     /// The history up to the present version.
     pub fn of(state: &ClusterState) -> History {
+        History::stored(state).with_present(state)
+    }
+
+    pub(super) fn stored(state: &ClusterState) -> History {
         let stored = state.facts().get(Subject::GroupHistory).and_then(|text| serde_json::from_str(text).ok());
-        let (mut history, Some(agreed)): (History, _) = (stored.unwrap_or_default(), state.groups()) else {
+        let (history, Some(agreed)): (History, _) = (stored.unwrap_or_default(), state.groups()) else {
             return History::default();
         };
         // A recovered cluster counts its versions from the start.
-        if history.versions.keys().any(|version| *version > agreed.version) {
-            history = History::default();
+        if history.versions.keys().any(|version| *version > agreed.version) { History::default() } else { history }
+    }
+
+    /// Adds the present version, if it is missing.
+    pub(super) fn with_present(mut self, state: &ClusterState) -> History {
+        if let Some(agreed) = state.groups().filter(|agreed| !self.versions.contains_key(&agreed.version))
+            && let Ok(present) = GroupSets::parse(&agreed.text)
+        {
+            self.add(agreed.version, &present, String::new(), None);
         }
-        if let (false, Ok(present)) = (history.versions.contains_key(&agreed.version), GroupSets::parse(&agreed.text)) {
-            history.add(agreed.version, &present, String::new(), None);
-        }
-        history
+        self
     }
 
     pub fn groups(&self, version: u64) -> Option<GroupSets> {
