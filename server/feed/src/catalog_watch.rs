@@ -23,7 +23,7 @@ use super::definitions::Definitions;
 use super::outlet::Outlet;
 use super::parents::Parents;
 use super::server_state::snapshot_of;
-use super::tables::Survey;
+use super::tables::{Scope, Survey};
 use super::witness::{SIGNS, Signs, Witness};
 
 /// If the database has committed anything, the tables are looked up after this many checks, because
@@ -116,6 +116,9 @@ pub(super) struct CatalogWatch {
     former_versions: String,
     /// True until the next survey if a partition may have come and gone.
     doubts_partitions: bool,
+    /// True if the last survey has found objects that the last result of [`VERSIONS`] does not cover.
+    /// If they are dropped again, the next result is the same.
+    has_new_objects: bool,
     /// The start of the survey that is under way.
     began: Option<Instant>,
     /// The time of the next survey, if there is a reason for one besides an alteration.
@@ -161,6 +164,7 @@ impl CatalogWatch {
             parents: None,
             former_versions: String::new(),
             doubts_partitions: false,
+            has_new_objects: false,
             began: None,
             next: Instant::now(),
             next_if_busy: Instant::now(),
@@ -211,10 +215,18 @@ impl CatalogWatch {
             Some(before) if !(has_commits && self.has_faults) => before.versions.clone(),
             _ => self.versions(control, before.as_ref()).await?,
         };
-        let is_altered = self.doubts_partitions || before.is_none_or(|before| before.versions != versions);
+        let is_altered =
+            self.doubts_partitions || self.has_new_objects || before.is_none_or(|before| before.versions != versions);
         self.checked = Some(Checked { glance, others, versions, has_commits });
         self.last_commit = has_commits.then(Instant::now).or(self.last_commit);
         Ok(self.begins_survey(is_altered))
+    }
+
+    /// The groups that the feed must look up after a change of the groups.
+    pub(super) async fn scope(&mut self, control: &mut PgConnection) -> Result<Scope, SessionError> {
+        let glance = self.glance(control).await?;
+        let is_due = self.is_due_at(control, glance).await? || self.is_unfinished;
+        Ok(if is_due { Scope::AllGroups } else { Scope::ChangedGroups })
     }
 
     /// True if a survey will be due even if the database commits nothing more.
@@ -250,14 +262,21 @@ impl CatalogWatch {
 
     /// Notes that the feed has looked up its tables.
     pub(super) fn surveyed(&mut self, survey: &Survey) {
+        self.has_new_objects = !survey.definitions.is_within(&self.definitions);
         (self.definitions, self.others_query, self.doubts_partitions) = (Arc::clone(&survey.definitions), None, false);
         let tables: String = self.definitions.relations().map(|oid| format!(", '{oid}'")).collect();
         self.glance_query = Arc::from(format!(
             "SELECT pg_catalog.pg_current_snapshot()::text, pg_catalog.timestamptz_send('now'), {SIGNS} \
              WHERE true OR ARRAY[NULL::regclass{tables}] IS NULL"
         ));
-        (self.last_commit, self.has_faults) = (None, survey.covered.len() < survey.uses.len());
+        self.has_faults = survey.covered.len() < survey.uses.len();
         self.is_unfinished = survey.is_unfinished || survey.retry_after.is_some();
+        if survey.scope == Scope::ChangedGroups && !self.is_unfinished {
+            // The tables of the other groups are due as before.
+            self.next_if_busy = if self.has_faults { self.next } else { self.next_if_busy };
+            return;
+        }
+        self.last_commit = None;
         let took = self.began.take().map(|began| began.elapsed()).unwrap_or_default();
         let wait = match survey.retry_after {
             _ if survey.is_unfinished => took * WAIT_PER_UNFINISHED,

@@ -124,7 +124,7 @@ const DESCRIBED: &str = "
 pub(crate) struct Object(i64);
 
 /// The objects that a group, a view or a function uses directly.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Uses {
     pub(crate) objects: Vec<Object>,
     /// The possible names of further objects.
@@ -132,7 +132,7 @@ pub(crate) struct Uses {
 }
 
 /// The objects that the groups of a feed use, directly or through other objects.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Definitions {
     /// Each word that was looked up, with the objects of that name.
     named: BTreeMap<String, Vec<Named>>,
@@ -146,7 +146,7 @@ pub(crate) struct Definitions {
 pub(super) type Harmless = BTreeMap<Object, Option<String>>;
 
 /// An object that has a word as its name.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Named {
     object: Object,
     schema: String,
@@ -171,6 +171,18 @@ impl Definitions {
             (roots, newest) = (&[], objects.into_iter().collect());
             found.describe(connection, &newest).await?;
         }
+    }
+
+    /// Adds the objects that a later lookup has found.
+    pub(crate) fn extend(&mut self, later: Definitions) {
+        self.named.extend(later.named);
+        self.described.extend(later.described);
+        self.storages.extend(later.storages);
+    }
+
+    /// True if `other` has all these objects.
+    pub(super) fn is_within(&self, other: &Definitions) -> bool {
+        self.described.keys().all(|object| other.described.contains_key(object))
     }
 
     /// A number that changes when the definition of an object changes that `root` uses.

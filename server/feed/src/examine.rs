@@ -132,7 +132,7 @@ async fn survey(
     feed: Feed,
 ) -> Result<Survey, SessionError> {
     let identities = Identities::new(&config.feed_name, config.replica_identity).for_check();
-    Survey::make(connection, groups, feed, &mut Deriver::new(&config.url), &identities).await
+    Survey::make(connection, groups.iter().collect(), feed, &mut Deriver::new(&config.url), &identities).await
 }
 
 async fn within_limit<T>(

@@ -26,7 +26,7 @@ use super::log_once::LogOnce;
 use super::ownership::Ownership;
 use super::restores::Restores;
 use super::status::{FeedState, Health, PAUSED, count};
-use super::tables::{Survey, is_of_former_table};
+use super::tables::{KeptSurvey, Scope, Survey, is_of_former_table};
 use super::witness::Witness;
 use crate::derived::Deriver;
 
@@ -73,6 +73,7 @@ pub(super) struct Outlet {
     pub(super) witness: Arc<Witness>,
     deriver: Deriver,
     identities: Identities,
+    last_survey: KeptSurvey,
     derived: watch::Sender<Arc<DerivedGroups>>,
     /// The rules of the learned queries that the last survey covers.
     learned: DerivedGroups,
@@ -168,6 +169,7 @@ impl Outlet {
             deriver: Deriver::new(&config.url_of_loads).with_queries(config.queries.clone()),
             learned: DerivedGroups::new(),
             identities: Identities::new(&config.name, config.replica_identity),
+            last_survey: KeptSurvey::default(),
             restores: Restores::new(config.watch_every),
             ownership: Ownership::default(),
             witness: Arc::clone(&witness),
@@ -206,24 +208,43 @@ impl Outlet {
     pub(super) async fn survey(
         &mut self,
         control: &mut PgConnection,
-        groups: &[GroupConfig],
+        groups: &Arc<Vec<GroupConfig>>,
         feed: Feed,
+        scope: Scope,
     ) -> Result<Survey, SessionError> {
-        let began = Instant::now();
+        let (began, last) = (Instant::now(), std::mem::take(&mut self.last_survey));
         self.deriver.begin_survey();
-        let is_unharmed = feed != Feed::Wal || self.identities.undo_harm(control).await?;
-        let mut survey = Survey::make(control, groups, feed, &mut self.deriver, &self.identities).await?;
+        self.deriver.retain(groups, feed);
+        let is_unharmed = (feed, scope) != (Feed::Wal, Scope::AllGroups) || self.identities.undo_harm(control).await?;
+        let mut survey = match scope {
+            Scope::AllGroups => self.look_up(control, groups.iter().collect(), feed).await?,
+            Scope::ChangedGroups => {
+                let (mut survey, lacking) = last.reuse_for(groups);
+                survey.extend(self.look_up(control, lacking, feed).await?);
+                survey
+            }
+        };
         if !survey.to_alter.is_empty() && !self.restores.may_alter(control).await? {
             survey.is_unfinished = true;
         } else if !survey.to_alter.is_empty() {
             let pause = self.identities.alter(control, &survey.to_alter).await?;
-            survey = Survey::make(control, groups, feed, &mut self.deriver, &self.identities).await?;
+            survey = self.look_up(control, groups.iter().collect(), feed).await?;
             survey.retry_after = (!survey.to_alter.is_empty()).then_some(pause);
         }
         survey.is_unfinished |= !is_unharmed;
+        self.last_survey = KeptSurvey { groups: Arc::clone(groups), survey: survey.clone() };
         self.announce_rules(&mut survey);
         self.health.update(|status| status.survey_time += began.elapsed());
         Ok(survey)
+    }
+
+    async fn look_up(
+        &mut self,
+        control: &mut PgConnection,
+        groups: Vec<&GroupConfig>,
+        feed: Feed,
+    ) -> Result<Survey, SessionError> {
+        Survey::make(control, groups, feed, &mut self.deriver, &self.identities).await
     }
 
     /// Moves the rules of a survey's declared groups to [`ChangeFeed::derived`].

@@ -6,7 +6,7 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row};
 
 /// The facts about a table beside its stamp ([`super::definitions`]).
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 pub(super) struct Storage {
     /// It changes when Postgres rewrites the rows, as for `ALTER COLUMN … USING`.
     file: String,
@@ -16,7 +16,7 @@ pub(super) struct Storage {
     columns: Vec<StoredColumn>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 struct StoredColumn {
     xmin: String,
     /// The properties on which a query's result can depend.

@@ -3,6 +3,7 @@
 
 mod found;
 mod queries;
+mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use super::identity::{Identities, Member};
 use crate::derived::{Deriver, is_passing};
 use found::{Found, FoundColumn};
 use queries::{COLUMNS, TABLES};
+pub(crate) use update::{KeptSurvey, Scope};
 
 /// How often one survey derives rules, while migrations alter their tables.
 const DERIVATIONS: usize = 3;
@@ -31,8 +33,10 @@ pub(super) const NO_TABLE: &str = "there is no table";
 const NO_COLUMN: &str = "has no column";
 
 /// The tables of all groups that use one feed.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Survey {
+    /// The groups that were looked up. The results for the others are those of the survey before.
+    pub(crate) scope: Scope,
     /// The rules of the groups, including the derived ones.
     pub(crate) mapping: Mapping,
     /// The part of the rules that every node needs.
@@ -56,7 +60,7 @@ pub(crate) struct Survey {
     /// The objects on which the groups' values depend.
     pub(crate) definitions: Arc<Definitions>,
     /// Each group, with the objects that it uses directly.
-    pub(crate) uses: Vec<(String, Uses)>,
+    pub(crate) uses: Vec<(String, Arc<Uses>)>,
     /// For each table that the feed will give `REPLICA IDENTITY FULL`, the members that lack it.
     pub(crate) to_alter: Vec<Vec<Member>>,
     /// The time after which the feed tries these again.
@@ -101,16 +105,15 @@ pub(crate) struct Table {
 }
 
 impl Survey {
-    /// Looks up the tables of all groups that use `feed`.
+    /// Looks up the tables of those of the groups that use `feed`.
     pub(crate) async fn make(
         connection: &mut PgConnection,
-        groups: &[GroupConfig],
+        mut groups: Vec<&GroupConfig>,
         feed: Feed,
         deriver: &mut Deriver,
         identities: &Identities,
     ) -> Result<Survey, SessionError> {
-        let groups: Vec<&GroupConfig> = groups.iter().filter(|group| group.change_feed() == Some(feed)).collect();
-        deriver.retain(&groups);
+        groups.retain(|group| group.change_feed() == Some(feed));
         let mut derivations = 0;
         loop {
             let (mut survey, sums) = Survey::look_up(connection, &groups, feed, deriver, identities).await?;
@@ -178,7 +181,7 @@ impl Survey {
                 description.push(format!("{sum:x}"));
             }
         }
-        survey.uses = groups.into_iter().map(|group| group.name).zip(uses).collect();
+        survey.uses = groups.into_iter().map(|group| group.name).zip(uses.into_iter().map(Arc::new)).collect();
         Ok((survey, sums))
     }
 

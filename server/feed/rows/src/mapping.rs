@@ -96,10 +96,10 @@ pub struct ColumnFact {
 /// The rules of all groups: which tables invalidate which keys.
 #[derive(Debug, Clone, Default)]
 pub struct Mapping {
-    rules: Vec<Rule>,
+    rules: Vec<Arc<Rule>>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct Rule {
     named: Invalidation,
     route: Route,
@@ -186,6 +186,18 @@ impl TableFacts {
         self.partitions.entry(ancestor).or_default().push(partition);
     }
 
+    /// Adds the facts of a later lookup.
+    pub fn extend(&mut self, later: TableFacts) {
+        self.by_column.extend(later.by_column);
+        self.with_complete_rows.extend(later.with_complete_rows);
+        self.witnesses.extend(later.witnesses);
+        for (ancestor, mut partitions) in later.partitions {
+            let known = self.partitions.entry(ancestor).or_default();
+            partitions.retain(|partition| !known.contains(partition));
+            known.extend(partitions);
+        }
+    }
+
     fn partitions_of(&self, relation: &Relation) -> &[TableName] {
         self.partitions.get(&(relation.schema.clone(), relation.name.clone())).map_or(&[], Vec::as_slice)
     }
@@ -232,10 +244,20 @@ impl Mapping {
                     None if naming.is_of_parts() => Route::Part,
                     None => Route::Key,
                 };
-                rules.push(Rule { named, route, group: Arc::clone(&name), naming });
+                rules.push(Arc::new(Rule { named, route, group: Arc::clone(&name), naming }));
             }
         }
         Mapping { rules }
+    }
+
+    /// Adds the rules of further groups.
+    pub fn extend(&mut self, further: Mapping) {
+        self.rules.extend(further.rules);
+    }
+
+    /// Keeps the rules of the groups for which `is_kept` is true.
+    pub fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.rules.retain(|rule| is_kept(&rule.group));
     }
 
     /// The groups of the rules. A group that names several tables occurs several times.
@@ -245,7 +267,7 @@ impl Mapping {
 
     /// The rules that name `relation` or one of its partitions. A name without a schema matches
     /// every schema.
-    fn rules_of<'m>(&'m self, relation: &'m Relation, facts: &'m TableFacts) -> impl Iterator<Item = &'m Rule> {
+    fn rules_of<'m>(&'m self, relation: &'m Relation, facts: &'m TableFacts) -> impl Iterator<Item = &'m Arc<Rule>> {
         let partitions = facts.partitions_of(relation);
         self.rules.iter().filter(|rule| {
             let schema = rule.named.table.schema.as_ref();

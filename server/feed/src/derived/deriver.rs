@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use forebay_origin::QueriesConfig;
 use forebay_origin::internals::{Name, SessionError};
-use forebay_origin::{Derived, Fault, GroupConfig, Keying, TableName};
+use forebay_origin::{Derived, Fault, Feed, GroupConfig, Keying, TableName};
 
 use super::analyst::Analyst;
 use super::rules::{Analysis, hides_all_rows};
@@ -69,9 +69,10 @@ impl Deriver {
         !group.is_learned() || !self.time_for_queries.is_zero()
     }
 
-    /// Forgets the groups that are not among `groups`.
-    pub(crate) fn retain(&mut self, groups: &[&GroupConfig]) {
-        let autos: HashMap<&String, _> = groups.iter().filter(|it| it.is_auto).map(|it| (&it.name, *it)).collect();
+    /// Forgets all groups but those of `groups` that use `feed`.
+    pub(crate) fn retain(&mut self, groups: &[GroupConfig], feed: Feed) {
+        let is_derived = |group: &&GroupConfig| group.is_auto && group.change_feed() == Some(feed);
+        let autos: HashMap<&String, _> = groups.iter().filter(is_derived).map(|it| (&it.name, it)).collect();
         self.attempts.retain(|name, attempt| autos.get(name).is_some_and(|group| group.is_defined_as(&attempt.group)));
     }
 

@@ -31,7 +31,7 @@ use crate::pace::Pace;
 use crate::server_state::{ServerState, ask};
 use crate::settling::Settling;
 use crate::status::FeedState;
-use crate::tables::Survey;
+use crate::tables::{Scope, Survey};
 use pump::{Collected, Following};
 
 /// The task of the feed.
@@ -131,7 +131,7 @@ impl Source for Follower {
 impl Follower {
     /// Reads the partitions that can be read, until they or their leaders change.
     async fn follow_layout(&mut self, mut control: PgConnection) -> Result<PgConnection, End> {
-        let (survey, tables) = self.prepare(&mut control).await?;
+        let (survey, tables) = self.prepare(&mut control, Scope::AllGroups).await?;
         let Attached { readers, ranges, logs, lookout } = self.attach(&mut control).await?;
         // The snapshot is taken after the ends of the topics were read. So the snapshot sees every
         // transaction whose messages are before these ends, unless the transaction is still open.
@@ -186,14 +186,14 @@ impl Follower {
     }
 
     /// Looks up the tables of the present groups.
-    async fn prepare(&mut self, control: &mut PgConnection) -> Result<(Survey, Tables), End> {
+    async fn prepare(&mut self, control: &mut PgConnection, scope: Scope) -> Result<(Survey, Tables), End> {
         let groups = Arc::clone(&self.outlet.groups.borrow_and_update());
         if !is_wanted(&groups, Feed::Kafka) {
             self.outlet.health.update(|status| status.state = FeedState::Starting);
             self.memory.covered.clear();
             return Err(End::Lost("no group needs the feed".to_owned()));
         }
-        let mut survey = self.outlet.survey(control, &groups, Feed::Kafka).await?;
+        let mut survey = self.outlet.survey(control, &groups, Feed::Kafka, scope).await?;
         describe_old_rows(&mut survey);
         self.outlet.note_coverage(&groups, Feed::Kafka, &survey);
         self.outlet.report_faults(survey.all_faults());

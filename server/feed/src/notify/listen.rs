@@ -18,7 +18,7 @@ use crate::outlet::{End, FURTHER_TABLES, Outlet, is_wanted};
 use crate::server_state::ask;
 use crate::settling::Settling;
 use crate::status::FeedState;
-use crate::tables::Survey;
+use crate::tables::{Scope, Survey};
 use crate::usage::Usage;
 
 /// The task of the feed.
@@ -58,7 +58,7 @@ impl Source for Listener {
         Usage::of(&name, Feed::Notify).begin(&mut control).await?;
         self.other_history = self.memory.begin_run(Run::ask(&mut control).await?).or(self.other_history);
         let groups = Arc::clone(&self.outlet.groups.borrow_and_update());
-        let (survey, sources) = self.prepare(&mut control, &groups).await?;
+        let (survey, sources) = self.prepare(&mut control, &groups, Scope::AllGroups).await?;
         let listener = self.outlet.ask(self.address.listen(&self.outlet.connection_name(), &name)).await?;
         let mut listening = Listening::new(control, &survey, sources, &self.outlet);
         self.poll_and_tidy(&mut listening).await?;
@@ -86,8 +86,13 @@ impl Listener {
 
     /// Looks up the tables and creates missing triggers. The feed does not cover a group if one of
     /// the group's tables still lacks its triggers.
-    async fn prepare(&mut self, control: &mut PgConnection, groups: &[GroupConfig]) -> Result<(Survey, Sources), End> {
-        let mut survey = self.outlet.survey(control, groups, Feed::Notify).await?;
+    async fn prepare(
+        &mut self,
+        control: &mut PgConnection,
+        groups: &Arc<Vec<GroupConfig>>,
+        scope: Scope,
+    ) -> Result<(Survey, Sources), End> {
+        let mut survey = self.outlet.survey(control, groups, Feed::Notify, scope).await?;
         let completed = triggers::complete(control, &mut self.outlet, &survey.tables).await?;
         let Completed { made, lacking, faults, is_unfinished, stamps, sources, .. } = completed;
         let (missed, silent) = (survey.groups_of(&made), survey.groups_of(&lacking));
@@ -108,13 +113,13 @@ impl Listener {
     }
 
     /// Applies new groups, and checks the tables, which may have been altered.
-    pub(super) async fn refresh_groups(&mut self, listening: &mut Listening) -> Result<(), End> {
+    pub(super) async fn refresh_groups(&mut self, listening: &mut Listening, scope: Scope) -> Result<(), End> {
         let groups = Arc::clone(&self.outlet.groups.borrow_and_update());
         if !is_wanted(&groups, Feed::Notify) {
             self.outlet.health.update(|status| status.state = FeedState::Starting);
             return Err(self.outlet.end_unwanted());
         }
-        let (survey, sources) = self.prepare(&mut listening.control, &groups).await?;
+        let (survey, sources) = self.prepare(&mut listening.control, &groups, scope).await?;
         listening.take_sources(sources)?;
         listening.catalog.carry_over(&mut listening.control, &survey, &mut self.memory).await;
         listening.catalog.surveyed(&survey);

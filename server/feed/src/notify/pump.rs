@@ -21,7 +21,7 @@ use crate::change::FeedEvent;
 use crate::outlet::{End, Outlet};
 use crate::server_state::ask;
 use crate::settling::Settling;
-use crate::tables::Survey;
+use crate::tables::{Scope, Survey};
 
 /// After this many notifications in a row, the feed sends their keys, and turns to its checks and
 /// barriers.
@@ -129,7 +129,8 @@ impl Listener {
                 () = until(listening.reader.as_ref().and_then(|reader| reader.due)) => drop(self.poll(listening).await?),
                 changed = self.outlet.groups.changed() => {
                     changed.map_err(|_| End::Closed)?;
-                    Box::pin(self.refresh_groups(listening)).await?;
+                    let scope = self.outlet.ask(listening.catalog.scope(&mut listening.control)).await?;
+                    Box::pin(self.refresh_groups(listening, scope)).await?;
                 }
                 number = self.outlet.barriers.next(), if listening.awaited.is_none() => {
                     self.begin_barrier(listening, number).await?;
@@ -184,7 +185,7 @@ impl Listener {
         }
         let now = self.poll_and_tidy(listening).await?;
         if self.outlet.ask(listening.catalog.is_due(&mut listening.control, &now)).await? {
-            Box::pin(self.refresh_groups(listening)).await?;
+            Box::pin(self.refresh_groups(listening, Scope::AllGroups)).await?;
         }
         if listening.awaited.is_none() {
             self.catch_up(listening, now, Caught::Mark(began)).await?;
@@ -199,7 +200,7 @@ impl Listener {
         let glance = self.outlet.ask(listening.catalog.glance(&mut listening.control)).await?;
         let now = glance.snapshot.clone();
         if self.outlet.ask(listening.catalog.is_due_at(&mut listening.control, glance)).await? {
-            Box::pin(self.refresh_groups(listening)).await?;
+            Box::pin(self.refresh_groups(listening, Scope::AllGroups)).await?;
         }
         if listening.reader.as_ref().is_some_and(|reader| !reader.covers(&now)) {
             self.poll(listening).await?;

@@ -19,6 +19,7 @@ use crate::change::FeedPosition;
 use crate::outlet::End;
 use crate::server_state::snapshot_with_own;
 use crate::settling::Settling;
+use crate::tables::Scope;
 
 /// With `local`, the commit is flushed whatever the role's setting, and waits for no standby.
 const END_OF_LOG: &str = "
@@ -57,7 +58,7 @@ impl Follower {
         }
         let snapshot = glance.snapshot.clone();
         if self.outlet.within(timeout, stream.checks.catalog.is_due_at(&mut stream.control, glance)).await? {
-            self.refresh_groups(stream).await?;
+            self.refresh_groups(stream, Scope::AllGroups).await?;
         }
         if let Some(gap) = Settling::advance(&mut self.settling, snapshot) {
             self.report_gap(gap);

@@ -19,7 +19,7 @@ use crate::change::FeedPosition;
 use crate::outlet::{End, FURTHER_TABLES, Outlet, connection_prefix, is_wanted};
 use crate::server_state::{self, ServerState};
 use crate::settling::Settling;
-use crate::tables::Survey;
+use crate::tables::{Scope, Survey};
 
 /// The longest time between two checks of an idle server, because new settings add nothing to the
 /// log. Serverless databases go to sleep after five minutes without a query.
@@ -98,7 +98,7 @@ impl Follower {
         self.check_catalog(stream, &snapshot).await?;
         // A new slot changes no catalog row, but decides which tables may have `FULL`.
         if stream.checks.watched.other_readers != other_readers {
-            self.refresh_groups(stream).await?;
+            self.refresh_groups(stream, Scope::AllGroups).await?;
         }
         if let Some(gap) = Settling::advance(&mut self.settling, snapshot) {
             self.report_gap(gap);
@@ -117,7 +117,7 @@ impl Follower {
     async fn check_catalog(&mut self, stream: &mut Stream, now: &Snapshot) -> Result<(), End> {
         let is_due = stream.checks.catalog.is_due(&mut stream.control, now);
         if self.outlet.within(self.outlet.config.timeout, is_due).await? {
-            self.refresh_groups(stream).await?;
+            self.refresh_groups(stream, Scope::AllGroups).await?;
         }
         Ok(())
     }
@@ -151,13 +151,13 @@ impl Follower {
     }
 
     /// Applies new groups, and checks the tables, which may have been altered.
-    pub(super) async fn refresh_groups(&mut self, stream: &mut Stream) -> Result<(), End> {
+    pub(super) async fn refresh_groups(&mut self, stream: &mut Stream, scope: Scope) -> Result<(), End> {
         let groups = Arc::clone(&self.outlet.groups.borrow_and_update());
         if !is_wanted(&groups, Feed::Wal) {
             // The stream ends here, because a slot can only be dropped when it has no reader.
             return Err(self.outlet.end_unwanted());
         }
-        let survey = self.prepare(&mut stream.control, &groups).await?;
+        let survey = self.prepare(&mut stream.control, &groups, scope).await?;
         if let Some(missed) = self.discarded.take() {
             return Err(End::Lost(missed.reason));
         }

@@ -25,7 +25,7 @@ use crate::attempts::{Source, follow_until_closed};
 use crate::change::{FeedMemory, FeedPosition, Gap};
 use crate::outlet::{End, FURTHER_TABLES, Outlet, connection_prefix, is_wanted};
 use crate::settling::Settling;
-use crate::tables::Survey;
+use crate::tables::{Scope, Survey};
 use crate::usage::Usage;
 use crate::{footprint, server_state};
 
@@ -104,7 +104,7 @@ impl Source for Follower {
         self.drop_unwanted_slot(&mut control).await?;
         Usage::of(&self.outlet.config.name, Feed::Wal).begin(&mut control).await?;
         let groups = Arc::clone(&self.outlet.groups.borrow_and_update());
-        let survey = self.prepare(&mut control, &groups).await?;
+        let survey = self.prepare(&mut control, &groups, Scope::AllGroups).await?;
         self.choose_slot(&mut control, &survey).await?;
         let watched = self.check_server(&mut control).await?;
         if let Some(advice) = unlimited_log(&mut control).await?.filter(|_| self.era == 0 && !self.has_streamed) {

@@ -12,7 +12,7 @@ use super::server::server_fault;
 use super::slot::{Slot, terminate};
 use crate::outlet::End;
 use crate::restores::{Objects, Restores, tag};
-use crate::tables::Survey;
+use crate::tables::{Scope, Survey};
 use crate::usage::Usage;
 
 /// While a slot is being created, the feed looks at its tables after each so many intervals of its checks.
@@ -30,13 +30,18 @@ const BLOCKERS: &str = "
 
 impl Follower {
     /// Checks the server and the tables, and completes the publication.
-    pub(super) async fn prepare(&mut self, control: &mut PgConnection, groups: &[GroupConfig]) -> Result<Survey, End> {
+    pub(super) async fn prepare(
+        &mut self,
+        control: &mut PgConnection,
+        groups: &Arc<Vec<GroupConfig>>,
+        scope: Scope,
+    ) -> Result<Survey, End> {
         if let Some(fault) = server_fault(control).await? {
             return Err(self.outlet.refuse(fault));
         }
         // The survey alters no table during a restore.
         self.publications(control).await?;
-        let mut survey = self.outlet.survey(control, groups, Feed::Wal).await?;
+        let mut survey = self.outlet.survey(control, groups, Feed::Wal, scope).await?;
         self.outlet.hand_over(control, Feed::Wal, &survey.tables).await?;
         let mut publication = self.choose_publication(control, &mut survey).await?;
         survey.is_unfinished |= !publication.drop_surplus(control, &mut self.outlet).await?;
@@ -142,7 +147,7 @@ impl Follower {
         let blockers: Option<String> = self.outlet.ask(asking).await?;
         // A published table may lose its key meanwhile.
         let groups = Arc::clone(&self.outlet.groups.borrow());
-        let mut faults = self.prepare(control, &groups).await?.all_faults();
+        let mut faults = self.prepare(control, &groups, Scope::AllGroups).await?.all_faults();
         if let Some(blockers) = blockers {
             let problem =
                 format!("the replication slot is created when open transactions have ended, and waits for {blockers}");

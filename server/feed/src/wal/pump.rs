@@ -127,7 +127,8 @@ impl Follower {
                 }
                 changed = self.outlet.groups.changed() => {
                     changed.map_err(|_| End::Closed)?;
-                    self.refresh_groups(&mut stream).await?;
+                    let scope = self.outlet.ask(stream.checks.catalog.scope(&mut stream.control)).await?;
+                    self.refresh_groups(&mut stream, scope).await?;
                 }
                 room = queue.room_for(weight.unwrap_or_default()), if weight.is_some() => {
                     self.send(room?, &mut stream);

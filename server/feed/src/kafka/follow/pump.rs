@@ -24,6 +24,7 @@ use crate::outlet::{End, FURTHER_TABLES};
 use crate::pace::Pace;
 use crate::settling::Settling;
 use crate::status::{add, count};
+use crate::tables::Scope;
 
 /// The shortest interval between two checkpoints. The feed leader is the node that reads the feed
 /// for the cluster. A new one repeats the changes since the last checkpoint.
@@ -95,7 +96,8 @@ impl Follower {
                 }
                 changed = self.outlet.groups.changed() => {
                     changed.map_err(|_| End::Closed)?;
-                    self.refresh_groups(following).await?;
+                    let scope = self.outlet.ask(following.catalog.scope(&mut following.control)).await?;
+                    self.refresh_groups(following, scope).await?;
                 }
                 () = &mut change => return Ok(()),
                 Some((reader, fetched)) = fetching.next() => {
@@ -353,7 +355,7 @@ impl Follower {
         following.pace.note(&following.now);
         let asking = following.catalog.is_due(&mut following.control, &following.now);
         let is_altered = self.outlet.within(self.outlet.config.timeout, asking).await?;
-        if is_altered { self.refresh_groups(following).await } else { Ok(()) }
+        if is_altered { self.refresh_groups(following, Scope::AllGroups).await } else { Ok(()) }
     }
 
     async fn remember(&mut self, following: &mut Following) -> Result<(), End> {
@@ -371,8 +373,8 @@ impl Follower {
     }
 
     /// Applies new groups, and checks the tables, which may have been altered.
-    async fn refresh_groups(&mut self, following: &mut Following) -> Result<(), End> {
-        let (survey, tables) = self.prepare(&mut following.control).await?;
+    async fn refresh_groups(&mut self, following: &mut Following, scope: Scope) -> Result<(), End> {
+        let (survey, tables) = self.prepare(&mut following.control, scope).await?;
         following.catalog.carry_over(&mut following.control, &survey, &mut self.memory).await;
         following.catalog.surveyed(&survey);
         following.tables.refresh(tables);
