@@ -53,6 +53,11 @@ export class Cache {
     if (!/^[01]$/.test(shadow)) throw new TypeError("forebay: shadow must be 0 or 1");
     this.shadow = shadow === "1";
     address.searchParams.delete("shadow");
+    // ioredis ignores unknown options, so a misspelled `shadow` would serve cached results.
+    const unknown = [...address.searchParams.keys()].find((name) => name !== "family");
+    if (unknown !== undefined) {
+      throw new TypeError(`forebay: the URL's parameters are shadow and family, not ${unknown}`);
+    }
     this.#redis = new RedisPool(address.href);
   }
 

@@ -237,4 +237,5 @@ test("a cache that drops its connections fails no query", async (t) => {
 test("a wrong URL is refused at once", () => {
   assert.throws(() => driver("postgres://127.0.0.1"), /must begin with redis/);
   assert.throws(() => driver(`${FOREBAY_URL}?shadow=yes`), /must be 0 or 1/);
+  assert.throws(() => driver(`${FOREBAY_URL}?shadw=1`), /not shadw/);
 });

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use forebay_origin::{Groups, QueryDigest, Rules};
 use parking_lot::Mutex;
+use tracing::warn;
 
 use super::Cache;
 pub use demand::{Bypass, Offer};
@@ -100,6 +101,11 @@ impl Cache {
             return check.clone();
         }
         let check = origin.session_check().await.map(Arc::from).map_err(|error| error.to_string());
+        if let Err(reason) = &check
+            && last.as_ref().is_none_or(|(_, former)| *former != check)
+        {
+            warn!("all adapters bypass the cache: {reason}");
+        }
         last.insert((Instant::now(), check)).1.clone()
     }
 

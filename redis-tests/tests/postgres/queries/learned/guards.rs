@@ -2,6 +2,7 @@
 
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::learned::Answer;
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 
 use super::{NAME, ONE, SCHEMA, TEAM, start};
@@ -13,6 +14,17 @@ fn nothing_is_cached_without_the_setting() {
     assert!(store.client.await_refusal(NAME, ONE).contains("--queries"));
     assert!(store.client.command("FOREBAY.SESSION").is_error("ERR"));
     assert!(store.server.administer(&["queries"]).unwrap_err().contains("--queries"));
+}
+
+#[test]
+fn a_login_at_another_database_is_refused_and_logged() {
+    let database = Database::start(SCHEMA);
+    let url = database.url();
+    let other = format!("{}/template1", url.rsplit_once('/').expect("the URL names a database").0);
+    let mut store = Store::at(database, &url, "", &["--queries", "--queries-origin", &other]);
+    assert!(store.client.command("FOREBAY.SESSION").is_error("ERR"));
+    let warning = "all adapters bypass the cache: --queries-origin leads to another server or database";
+    assert!(eventually(Store::TIMEOUT, || store.server.process().output().contains(warning)));
 }
 
 #[test]
