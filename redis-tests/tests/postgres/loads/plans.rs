@@ -72,6 +72,33 @@ fn no_batch_reads_a_list_or_a_document_again_for_each_row() {
 }
 
 #[test]
+fn lists_of_one_element_share_a_plan() {
+    let database = Database::start(&format!("{PEOPLE}; ALTER ROLE ALL SET pg_stat_statements.track_planning = on"));
+    let load = "SELECT coalesce(sum(badge), 0) FROM people WHERE id = ANY ($1) AND name <> ALL ($2)";
+    let server = Forebay::with_database(&database, &group("g", "g:{[ids, names]}", load, ""), &PATIENT);
+    let mut client = server.connect();
+    let mut get = |lists: &str| client.pipeline(&[vec!["GET".to_owned(), format!("g:[{lists}]")]]).unwrap().remove(0);
+    database.reset_statistics();
+    for id in 1..=50 {
+        assert_eq!(get(&format!(r#"[{id}],["x"]"#)), Reply::bulk(&id.to_string()));
+    }
+    let plans = database.sql("SELECT sum(plans) FROM pg_stat_statements WHERE query ~ '^WITH __forebay_q'");
+    assert!(plans.parse().is_ok_and(|plans: u32| (1..25).contains(&plans)), "{plans} plans for 50 keys");
+    for (lists, sum) in [
+        (r#"[1],["name1."]"#, "0"),
+        (r#"[1],[null]"#, "0"),
+        (r#"[null],["x"]"#, "0"),
+        (r#"[1],[]"#, "1"),
+        (r#"[1],null"#, "0"),
+        (r#"[1,2],["x"]"#, "3"),
+        (r#"[2],["x","name2."]"#, "0"),
+        (r#""{1,2}",["x"]"#, "3"),
+    ] {
+        assert_eq!(get(lists), Reply::bulk(sum), "{lists}");
+    }
+}
+
+#[test]
 fn a_lock_on_another_partition_delays_no_load() {
     let database = Database::start(
         "CREATE TABLE visits (day date PRIMARY KEY, count int) PARTITION BY LIST (day);

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use super::describe::Type;
 use super::parameter::ParameterType;
-use super::plan::{Parameter, PostgresPlan};
+use super::plan::{Parameter, PostgresPlan, Wrapped};
 use super::session::PostgresSession;
 use super::spellings::{Reading, is_relative_time};
 use crate::group::pattern::{Argument, NULL};
@@ -45,10 +45,21 @@ impl PostgresPlan {
         Ok(read.into_iter().map(|(text, _)| text.into()).collect())
     }
 
+    /// The statement that loads this key alone.
+    pub(super) fn statement_for(&self, matched: &MatchedKey) -> &Wrapped {
+        self.of_short_lists.as_ref().filter(|_| self.has_short_lists(matched)).unwrap_or(&self.single)
+    }
+
     /// True if only Postgres can tell whether a row can have this key. A key with an array needs no
     /// such question, because it gets Postgres' error.
     pub(super) fn is_doubtful(&self, matched: &MatchedKey) -> bool {
         !self.load.key.is_array() && self.reading(matched) == Reading::Doubtful
+    }
+
+    fn has_short_lists(&self, matched: &MatchedKey) -> bool {
+        let arguments = self.load.key.arguments(&matched.key).unwrap_or_default();
+        let length = |list: &Parameter| Some(arguments.get(list.number - 1)?.elements()?.len());
+        self.load.lists().all(|list| length(list) == Some(1))
     }
 
     fn reading(&self, matched: &MatchedKey) -> Reading {

@@ -81,7 +81,7 @@ impl PostgresSession {
             return Box::pin(self.pipelines(plan, &asked, results)).await;
         }
         for key in asked {
-            match self.query(plan, &plan.single, &[key], results).await {
+            match self.query(plan, plan.statement_for(key.1), &[key], results).await {
                 Err(error) if error.may_concern_one_key() => results.keys[key.0] = Err(KeyProblem::of(&error)),
                 loaded => loaded?,
             }
@@ -92,7 +92,7 @@ impl PostgresSession {
     /// Step 4 of the invariant, for a group that was invalidated at `time`.
     pub(crate) fn prepare_again(&mut self, plan: &PostgresPlan, time: Instant) {
         let Some(prepared) = &mut self.prepared else { return };
-        for wrapped in [&plan.single].into_iter().chain(&plan.batched).chain(&plan.many) {
+        for wrapped in [&plan.single].into_iter().chain(&plan.of_short_lists).chain(&plan.batched).chain(&plan.many) {
             prepared.remove_unless_newer(wrapped.statement.id, time);
         }
     }

@@ -34,6 +34,9 @@ pub struct PostgresPlan {
     pub(super) load: Load,
     /// Wraps `load` for one key.
     pub(super) single: Wrapped,
+    /// The same for a key whose lists have one element each, as `IN ($1)` of an ORM. The planner assumes
+    /// ten elements in a list that it cannot see, and would plan `single` anew for each such key.
+    pub(super) of_short_lists: Option<Wrapped>,
     /// Wraps `load` for many keys. `None` if `load` cannot be joined with a list of keys, such as
     /// an UPDATE with RETURNING.
     pub(super) batched: Option<Wrapped>,
@@ -113,10 +116,30 @@ impl Load {
 
     /// The statement that loads one key. It costs less time than a batch of one key.
     pub(super) fn single(&self, query: &Query) -> Result<Wrapped, SessionError> {
-        let inner = for_one_key(query, &self.parameters);
+        self.wrap_one(&for_one_key(query, &self.parameters))
+    }
+
+    /// See [`PostgresPlan::of_short_lists`]. `None` if the key has no list.
+    pub(super) fn of_short_lists(&self, query: &Query) -> Result<Option<Wrapped>, SessionError> {
+        let lists = Vec::from_iter(self.lists().map(|parameter| parameter.number));
+        let value = |Parameter { number, kind, .. }: &Parameter, place| {
+            let value = kind.scalar(place);
+            if lists.contains(number) { format!("ARRAY[{value}[1]]::{}", kind.sql()) } else { value }
+        };
+        (!lists.is_empty()).then(|| self.wrap_one(&with_values(query, &self.parameters, value))).transpose()
+    }
+
+    /// The parameters that a key's array gives as lists of a common type.
+    pub(super) fn lists(&self) -> impl Iterator<Item = &Parameter> {
+        let is_list = |of: &Type| of.element.as_ref().is_some_and(|(_, name)| ParameterType::named(name).is_some());
+        let typed = self.parameters.iter().zip(&self.signature.types);
+        typed.filter(move |(_, of)| self.key.is_array() && is_list(of)).map(|(parameter, _)| parameter)
+    }
+
+    fn wrap_one(&self, inner: &str) -> Result<Wrapped, SessionError> {
         let labels = self.check_labels("1", "(SELECT) __forebay_k", |place, kind| kind.scalar(place));
         let sql = format!("WITH __forebay_q AS (\n{inner}\n) {}{labels}", self.with_head_row("1::int8", "__forebay_q"));
-        let mut single = Wrapped::new(sql, false, vec![self.signature.clone()], trial(&inner, "(SELECT NULL::text)")?);
+        let mut single = Wrapped::new(sql, false, vec![self.signature.clone()], trial(inner, "(SELECT NULL::text)")?);
         let format = |parameter: &Parameter| if parameter.kind.sent_as() == SentAs::Bytea { BINARY } else { TEXT };
         single.statement.formats = self.parameters.iter().map(format).collect();
         Ok(single)
@@ -235,11 +258,17 @@ pub(super) fn parameters(query: &Query, key: &KeyPattern, types: &[Type]) -> Res
 /// The query with the types of its parameters. The planner reduces each CASE to its parameter, so
 /// it sees the value. The ELSE gives a selected parameter the name that it has in a batch.
 pub(super) fn for_one_key(query: &Query, parameters: &[Parameter]) -> String {
+    with_values(query, parameters, |parameter, place| parameter.kind.scalar(place))
+}
+
+/// As [`for_one_key`]. `value` returns the expression for a parameter and its place.
+fn with_values(query: &Query, parameters: &[Parameter], value: impl Fn(&Parameter, usize) -> String) -> String {
     let used = query.used();
     query.replace(|number| {
         let place = place_among(&used, number);
-        let kind = &parameters[place - 1].kind;
-        format!("(CASE WHEN true THEN {} ELSE (SELECT NULL::{} AS c{place}) END)", kind.scalar(place), kind.sql())
+        let parameter = &parameters[place - 1];
+        let (value, of) = (value(parameter, place), parameter.kind.sql());
+        format!("(CASE WHEN true THEN {value} ELSE (SELECT NULL::{of} AS c{place}) END)")
     })
 }
 

@@ -82,6 +82,7 @@ impl PostgresSession {
         let batched = load.batched(query, &single);
         let is_batched = !load.parameters.is_empty() && self.accepts(&batched.statement.sql).await?;
         Ok(PostgresPlan {
+            of_short_lists: load.of_short_lists(query)?,
             load,
             single,
             batched: is_batched.then_some(batched),

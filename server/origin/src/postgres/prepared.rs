@@ -8,7 +8,7 @@ use std::time::Instant;
 use foldhash::HashMap;
 
 /// The most prepared statements of a session, because each takes memory of the server. A group has
-/// up to seven. Further statements are unnamed.
+/// up to eight. Further statements are unnamed.
 const MOST_STATEMENTS: usize = 1024;
 
 /// The format codes of parameters. Columns have the default format, which is text.
