@@ -184,10 +184,10 @@ impl CatalogWatch {
     pub(super) async fn glance(&self, control: &mut PgConnection) -> Result<Glance, SessionError> {
         let query = sqlx::query(AssertSqlSafe(Arc::clone(&self.glance_query)));
         let row = query.fetch_one(control).await.map_err(session_error)?;
-        let (_, analysed_at, is_read_only, defaults, readers, logical_readers): (&str, _, _, _, _, _) =
+        let (_, analysed_at, is_read_only, defaults, standbys): (&str, _, _, _, _) =
             FromRow::from_row(&row).map_err(session_error)?;
         let snapshot = snapshot_of(&row)?;
-        self.witness.note_signs(Signs { is_read_only, defaults, readers, logical_readers }, snapshot.xmax());
+        self.witness.note_signs(Signs { is_read_only, defaults, standbys }, snapshot.xmax());
         Ok(Glance { snapshot, analysed_at, others: None })
     }
 

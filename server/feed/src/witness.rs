@@ -43,12 +43,15 @@ const SHARE_OF_LIMIT: f64 = 0.6;
 pub(super) const MOVED: &str = "the address of the database leads to another server";
 const SPLIT: &str = "--origin leads to another server or database than --feed-origin";
 
-/// The columns of [`Signs`]. A standby is a reader of the log without a logical slot.
+/// The columns of [`Signs`]. A standby is a reader of the log without a logical slot. A logical connection
+/// that does not read yet, such as that of `forebay check`, has no slot either. Its state shows that, or
+/// else its database, which any role can see but which costs a copy of all sessions' activity.
 pub(super) const SIGNS: &str = "current_setting('default_transaction_read_only') = 'on', \
     ARRAY(SELECT setting FROM pg_db_role_setting, unnest(setconfig) setting \
         WHERE starts_with(setting, 'default_transaction_read_only=')), \
-    ARRAY(SELECT pid FROM pg_stat_get_wal_senders()), \
-    ARRAY(SELECT active_pid FROM pg_get_replication_slots() WHERE active AND slot_type = 'logical')";
+    ARRAY(SELECT pid FROM pg_stat_get_wal_senders() sender WHERE CASE \
+        WHEN pid IN (SELECT active_pid FROM pg_get_replication_slots() WHERE slot_type = 'logical') THEN false \
+        ELSE coalesce(state <> 'startup', EXISTS (SELECT FROM pg_stat_get_activity(sender.pid) WHERE datid IS NULL)) END)";
 
 /// The URLs that a feed watches.
 #[derive(Debug, Clone)]
@@ -86,9 +89,8 @@ pub(super) struct Signs {
     pub(super) is_read_only: bool,
     /// The roles' and databases' values of `default_transaction_read_only`.
     pub(super) defaults: Vec<String>,
-    /// The pids of all readers of the log, and of those with a logical slot.
-    pub(super) readers: Vec<i32>,
-    pub(super) logical_readers: Vec<i32>,
+    /// The pids of their WAL senders.
+    pub(super) standbys: Vec<i32>,
 }
 
 #[derive(Debug, Default)]
@@ -178,9 +180,8 @@ impl Witness {
     pub(super) fn note_signs(&self, signs: Signs, xmax: Xid) {
         let (mut evidence, now) = (self.evidence.lock(), Instant::now());
         if let Some((former, former_xmax)) = evidence.signs.take() {
-            let mut standbys = former.readers.iter().filter(|pid| !former.logical_readers.contains(pid));
             let is_altered = (former.is_read_only, &former.defaults) != (signs.is_read_only, &signs.defaults);
-            if is_altered || standbys.any(|pid| !signs.readers.contains(pid)) {
+            if is_altered || former.standbys.iter().any(|pid| !signs.standbys.contains(pid)) {
                 evidence.sign_at = Some(now);
             }
             evidence.commit_at = (xmax != former_xmax).then_some(now).or(evidence.commit_at);

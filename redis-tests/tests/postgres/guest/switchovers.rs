@@ -1,5 +1,6 @@
 //! The primary's address moves to a promoted standby, and the former primary keeps running.
 
+use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::cluster::balancer::Balancer;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::{eventually, loopback};
@@ -55,6 +56,37 @@ fn sync_succeeds_only_at_the_new_primary() {
         assert_follows(&mut guest, &new, &format!("{feed}, read-only: {is_read_only}"));
         guest.await_log("leads to another server");
         guest.database.await_sql("SELECT count(*) FROM pg_replication_slots", "0");
+    }
+}
+
+/// The role `app` cannot see the states of WAL senders.
+#[test]
+fn each_sync_logs_in_after_a_standby_has_left_but_not_after_a_logical_connection() {
+    const SYNCS: u64 = 60;
+    let schema = format!(
+        "{USERS} CREATE ROLE app LOGIN REPLICATION; ALTER DATABASE postgres OWNER TO app; ALTER TABLE users OWNER TO app"
+    );
+    for role in ["postgres", "app"] {
+        let database = Database::start(&schema);
+        let url = |role| format!("postgres://{role}@{}/postgres", loopback(database.port()));
+        let (own_url, logical_url) = (url(role), url("postgres") + "?replication=database");
+        let mut guest = Guest::at(database, &own_url, &names("users", "wal"), &[]);
+        let logins_of_syncs = |guest: &mut Guest, senders: &str| {
+            guest.database.await_sql("SELECT count(*) FROM pg_stat_replication", senders);
+            guest.database.reset_statistics();
+            for _ in 0..SYNCS {
+                guest.client.await_reply("FOREBAY.SYNC", &Reply::ok());
+            }
+            guest.database.statement_count("pg_conf_load_time")
+        };
+        let (logical, standby) = (Psql::open(&logical_url), guest.database.standby());
+        logins_of_syncs(&mut guest, "3");
+        drop(logical);
+        let logins = logins_of_syncs(&mut guest, "2");
+        assert!(logins < SYNCS / 2, "{role}: {logins} logins without a sign of a switchover");
+        drop(standby);
+        let logins = logins_of_syncs(&mut guest, "1");
+        assert!(logins > SYNCS / 2, "{role}: {logins} logins after a standby has left");
     }
 }
 
