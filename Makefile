@@ -2,7 +2,7 @@
 # tests need Debian or Ubuntu. Tests start their own servers on free ports, and stop them at the end.
 
 .PHONY: help setup build-tests build-release test test-cluster test-ecosystem test-adapters test-deploy test-long test-seeds test-ignored \
-	test-packages test-kubernetes test-databases test-applications test-clients test-migration test-upgrade test-upstream \
+	test-packages test-kubernetes test-databases test-applications test-clients test-migration test-upgrade test-upstream test-orms \
 	install-adapters check-adapters check check-code check-proto check-project check-platforms check-advisories check-rust-version \
 	show show-cluster show-console show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness \
 	simulate test-simulator test-guards test-miri proto fuzz bench packages image
@@ -27,6 +27,7 @@ help:
 	@echo "  make test-databases     test on PostgreSQL 14 to 18 and Kafka 3.9.2 and 4.4.0 (POSTGRES=18 KAFKA= for a part)"
 	@echo "  make test-applications  run job queues, locks and other frameworks in five languages while nodes are killed"
 	@echo "  make test-clients       run the client libraries of docs/clients.md (LIBRARIES=jedis SCENARIOS=tls for a part)"
+	@echo "  make test-orms          run Django's and SQLAlchemy's own tests with the Python adapter (ONLY='django queries' for a part)"
 	@echo "  make test-upgrade       upgrade and downgrade clusters of earlier releases under load (FROM=COMMIT for one)"
 	@echo "  make test-migration     import from and export to Redis 6.2 to 8 and Valkey 9.1 (KEYS=10000000 for a large live import)"
 	@echo "  make test-packages      build the packages, and install them in a bare Debian (needs root)"
@@ -145,7 +146,7 @@ test-miri:
 
 SEED := $(or $(SEED),$(shell date +%s))
 LONG = test-seeds test-ignored test-upgrade test-migration test-databases test-applications test-clients test-upstream \
-	test-packages test-kubernetes show-cloudmap test-guards test-miri fuzz
+	test-orms test-packages test-kubernetes show-cloudmap test-guards test-miri fuzz
 test-long:
 	FOREBAY_SEED=$(SEED) $(MAKE) --keep-going SEED=$(SEED) $(LONG)
 
@@ -197,6 +198,10 @@ SCENARIOS ?=
 test-clients: setup build-release
 	redis-tests/scripts/setup matrix
 	FOREBAY_LIBRARIES="$(LIBRARIES)" FOREBAY_SCENARIOS="$(SCENARIOS)" $(call IN_FULL_SIZE,clients)
+
+test-orms: setup build-release
+	redis-tests/scripts/setup adapters
+	$(RELEASE) adapters/suites/run $(ONLY)
 
 KEYS ?= 200000
 test-migration: setup build-release
