@@ -84,8 +84,11 @@ class Postgres(Server):
     def url(self, database: str = "postgres", user: str = "postgres") -> str:
         return f"postgres://{user}@{HOST}:{self.port}/{database}?sslmode=disable"
 
+    def connect(self, database: str = "postgres") -> psycopg.Connection[tuple[Any, ...]]:
+        return psycopg.connect(self.url(database), autocommit=True)
+
     def execute(self, sql: str, database: str = "postgres") -> list[tuple[Any, ...]]:
-        with psycopg.connect(self.url(database), autocommit=True) as connection:
+        with self.connect(database) as connection:
             cursor = connection.execute(sql)
             return cursor.fetchall() if cursor.description else []
 
@@ -117,7 +120,9 @@ class Node(Server):
         self.url = f"redis://{HOST}:{self.port}"
 
     def spawn(self, **options: Any) -> subprocess.Popen[bytes]:
-        unused_ports = [f"--{name}-port=off" for name in ("direct", "http", "metrics", "peer")]
+        given = {flag.partition("=")[0] for flag in self.flags}
+        ports = (f"--{name}-port" for name in ("direct", "http", "metrics", "peer"))
+        unused_ports = [f"{flag}=off" for flag in ports if flag not in given]
         command = [os.environ["FOREBAY_BIN"], f"--bind={HOST}", f"--port={self.port}", *unused_ports, *self.flags]
         return subprocess.Popen(command, env=environment_without_settings(), **options)
 
@@ -147,11 +152,11 @@ class Node(Server):
             self.process.send_signal(signal.SIGCONT)
 
 
-def eventually(event: str, has_happened: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + WAIT_LIMIT_SECONDS
+def eventually(event: str, has_happened: Callable[[], bool], limit_seconds: float = WAIT_LIMIT_SECONDS) -> None:
+    deadline = time.monotonic() + limit_seconds
     while not has_happened():
         if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {WAIT_LIMIT_SECONDS} s for {event}")
+            raise TimeoutError(f"waited {limit_seconds} s for {event}")
         time.sleep(POLL_SECONDS)
 
 

@@ -11,6 +11,7 @@ from .application import Application, Request
 from .comparison import Comparison
 from .parts import measure_cost, measure_freshness, measure_outages
 from .report import progress
+from .scale import measure_scale
 from .strapi import Strapi
 from .wagtail import Wagtail
 
@@ -26,7 +27,7 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="whole-application", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
     )
-    parts = sorted(APPLICATION_PARTS | LOOKUP_PARTS)
+    parts = sorted(APPLICATION_PARTS | LOOKUP_PARTS | {"scale"})
     parser.add_argument("--only", nargs="+", choices=parts, default=parts, help="the parts to run")
     names = list(APPLICATIONS)
     parser.add_argument("--applications", nargs="+", choices=names, default=names, help="the applications to run")
@@ -38,6 +39,8 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--lookups", type=int, default=20_000, help="lookups on each route of the part hit")
     parser.add_argument("--commands", type=int, default=1_000_000, help="commands of each kind in the part node")
     parser.add_argument("--commits", type=int, default=5000, help="commits in the part sync")
+    parser.add_argument("--groups", type=int, default=4000, help="groups in the part scale")
+    parser.add_argument("--rounds", type=int, default=8, help="changes of each kind in the part scale")
     parser.add_argument("--queries", action="store_true", help="print FOREBAY.QUERIES after the measured requests")
     options = parser.parse_args()
     if "no-repeats" in options.only and options.articles < options.short_warm_up + options.requests:
@@ -57,6 +60,8 @@ class Benchmark:
                 self.run_application(APPLICATIONS[name](self.options.articles))
         if self.parts & LOOKUP_PARTS:
             self.run_lookups()
+        if "scale" in self.parts:
+            measure_scale(self.options.groups, self.options.rounds)
 
     def run_application(self, application: Application) -> None:
         runs = [(USUAL_PARTS, self.run_usual), ({"no-repeats"}, self.run_no_repeats), ({"writes"}, self.run_writes)]

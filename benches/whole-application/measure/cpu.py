@@ -8,23 +8,29 @@ from pathlib import Path
 # its exited children, in user and in kernel mode.
 PARENT = 1
 TIMES = slice(11, 15)
+TICKS_A_SECOND = os.sysconf("SC_CLK_TCK")
 
 
 def cpu_seconds(pid: int) -> float:
     """Covers the process and all its children, including those that have exited."""
     while True:
         own = ticks(stat(pid))
-        children = sum(ticks(fields) for fields in all_stats() if int(fields[PARENT]) == pid)
+        children = sum(cpu_seconds_of_children(pid).values())
         # The time of a child that has exited meanwhile has moved to its parent.
         if ticks(stat(pid)) == own:
-            return (own + children) / os.sysconf("SC_CLK_TCK")
+            return own / TICKS_A_SECOND + children
 
 
-def all_stats() -> list[list[str]]:
-    stats = []
+def cpu_seconds_of_children(pid: int) -> dict[int, float]:
+    children = {child: fields for child, fields in all_stats().items() if int(fields[PARENT]) == pid}
+    return {child: ticks(fields) / TICKS_A_SECOND for child, fields in children.items()}
+
+
+def all_stats() -> dict[int, list[str]]:
+    stats = {}
     for name in filter(str.isdigit, os.listdir("/proc")):
         with suppress(FileNotFoundError, ProcessLookupError):
-            stats.append(stat(int(name)))
+            stats[int(name)] = stat(int(name))
     return stats
 
 

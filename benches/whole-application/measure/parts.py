@@ -8,11 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from functools import partial
 
-from cases.servers import Node
+from cases.servers import Node, Postgres
 
 from .application import Article, Request
 from .client import command
 from .comparison import Comparison, Tally, hit_share
+from .cpu import cpu_seconds_of_children
 from .report import milliseconds, percentile, ratio
 from .route import PROCESSES, Route
 
@@ -21,6 +22,12 @@ READS_BEFORE_A_CHANGE = 12
 SYNC_LIMIT_MILLISECONDS = 60_000
 # Shorter than a request, so that a fault begins in the middle of one.
 FAULT_POLL_SECONDS = 0.002
+USES = """
+    SELECT pid, CASE WHEN application_name NOT LIKE 'forebay%' THEN 'The application'
+        WHEN application_name = 'forebay' THEN 'Loads'
+        WHEN application_name LIKE '%reverse queries' THEN 'Reverse queries' ELSE 'The feed, SYNC' END
+    FROM pg_stat_activity WHERE datname IS NOT NULL AND usename IS NOT NULL
+"""
 
 Change = Callable[[Route], object]
 Fault = Callable[[Node], AbstractContextManager[None]]
@@ -29,6 +36,7 @@ Fault = Callable[[Node], AbstractContextManager[None]]
 def measure_cost(comparison: Comparison, title: str, requests: list[Request]) -> None:
     counters = comparison.forebay.counters()
     before = {route: route.cpu_seconds() for route in comparison.routes}
+    processes = cpu_seconds_of_children(comparison.forebay.postgres.process.pid)
     tallies = comparison.play(requests)
     cpu = {
         route: {name: (seconds - start[name]) / len(requests) for name, seconds in route.cpu_seconds().items()}
@@ -54,6 +62,18 @@ def measure_cost(comparison: Comparison, title: str, requests: list[Request]) ->
         for route, tally in tallies.items()
     ]
     comparison.print(f"{title} (per request, {len(requests):,} requests)", rows)
+    uses = {use: seconds / len(requests) for use, seconds in cpu_by_use(comparison.forebay.postgres, processes).items()}
+    uses["Ended sessions, background work"] = cpu[comparison.forebay]["postgres"] - sum(uses.values())
+    comparison.print("Postgres' CPU time with Forebay", [{use: milliseconds(seconds) for use, seconds in uses.items()}])
+
+
+def cpu_by_use(postgres: Postgres, before: dict[int, float]) -> dict[str, float]:
+    """The CPU time of the open sessions, since an earlier result of `cpu_seconds_of_children`."""
+    after = cpu_seconds_of_children(postgres.process.pid)
+    uses = dict.fromkeys(["The application", "Loads", "Reverse queries", "The feed, SYNC"], 0.0)
+    for pid, use in postgres.execute(USES):
+        uses[use] += after.get(pid, 0) - before.get(pid, 0)
+    return uses
 
 
 def measure_freshness(comparison: Comparison, count: int) -> None:
