@@ -19,6 +19,7 @@ mod barrier;
 mod checks;
 mod continuity;
 mod follow;
+mod large_row;
 mod marks;
 mod pgoutput;
 mod prepare;

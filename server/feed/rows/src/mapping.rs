@@ -38,8 +38,8 @@ pub enum RowCell<'r> {
     Unchanged,
     /// The value as Postgres prints it.
     Text(&'r [u8]),
-    /// An unknown value. Postgres has sent it in binary form, which a feed does not request. Or a
-    /// Kafka message lacks it, or has it in an unexpected form.
+    /// An unknown value. The feed has left it out because of its size, or Postgres has sent it in
+    /// binary form. Or a Kafka message lacks it, or has it in an unexpected form.
     Binary,
 }
 

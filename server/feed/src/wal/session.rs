@@ -6,6 +6,7 @@ use bytes::Bytes;
 use forebay_origin::internals::{SessionError, Wire, quoted_name, replication_literal};
 use postgres_protocol::message::frontend;
 
+use super::large_row::{LARGEST_WHOLE, LargeMessage};
 use crate::address::Address;
 use crate::change::FeedPosition;
 
@@ -15,9 +16,13 @@ const POSTGRES_EPOCH: i64 = 946_684_800_000_000;
 /// The bytes of the tag, two positions and a time, which precede each message of the plugin.
 const DATA_HEAD: usize = 25;
 
+/// The bytes of the tag and the length before each message of Postgres' protocol.
+const FRAME_HEAD: usize = 5;
+
 /// A connection that carries a stream of changes.
 pub(super) struct ReplicationSession {
     wire: Wire,
+    arriving: Option<LargeMessage>,
 }
 
 /// An element of the stream.
@@ -33,7 +38,7 @@ pub(super) enum Received {
 impl ReplicationSession {
     /// Connects and authenticates.
     pub(super) async fn connect(address: &Address, name: &str) -> Result<Self, SessionError> {
-        Ok(ReplicationSession { wire: address.replicate(name).await? })
+        Ok(ReplicationSession { wire: address.replicate(name).await?, arriving: None })
     }
 
     /// The server's timeline, as eight hexadecimal digits.
@@ -76,13 +81,17 @@ impl ReplicationSession {
             Ok(())
         };
         self.wire.send(terminate).await?;
-        while self.wire.message().await.is_ok() {}
+        while self.wire.piece(usize::MAX).await.is_ok() {}
         Ok(())
     }
 
     /// The next element of the stream. Dropping the future loses nothing.
     pub(super) async fn receive(&mut self) -> Result<Received, SessionError> {
         loop {
+            let large = self.receive_large().await.map_err(|error| SessionError::Unreachable(error.to_string()))?;
+            if let Some(message) = large {
+                return Ok(Received::Message(message));
+            }
             let message = self.wire.message().await?;
             match message.tag {
                 b'd' => {
@@ -94,6 +103,19 @@ impl ReplicationSession {
                 _ => {}
             }
         }
+    }
+
+    /// The next message of the plugin without its large values. `None` if the next element is small.
+    async fn receive_large(&mut self) -> std::io::Result<Option<Bytes>> {
+        if self.arriving.is_none() {
+            let (length, head) = self.wire.peek(FRAME_HEAD + 1).await?;
+            let is_large = length > LARGEST_WHOLE && matches!(head, [b'd', _, _, _, _, b'w', ..]);
+            self.arriving = is_large.then(|| LargeMessage::new(length, FRAME_HEAD + DATA_HEAD));
+        }
+        while let Some(message) = self.arriving.as_mut().filter(|message| message.missing > 0) {
+            message.push(&self.wire.piece(message.missing).await?);
+        }
+        Ok(self.arriving.take().map(|message| message.finish().into()))
     }
 
     /// Reports that everything up to `received` has arrived. If a position is `confirmed`, the

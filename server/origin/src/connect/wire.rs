@@ -142,10 +142,18 @@ impl Wire {
 
     /// The length of the next message, and its first bytes, at least `wanted` if it has so many.
     /// The message stays unread.
-    pub(crate) async fn peek(&mut self, wanted: usize) -> io::Result<(usize, &[u8])> {
+    pub async fn peek(&mut self, wanted: usize) -> io::Result<(usize, &[u8])> {
         let length = self.next_length().await?;
         self.fill(length.min(wanted)).await?;
         Ok((length, &self.input[..length.min(self.input.len())]))
+    }
+
+    /// Takes at least one and at most `most` bytes of a message that is too large to keep. Dropping the
+    /// future loses nothing.
+    pub async fn piece(&mut self, most: usize) -> io::Result<BytesMut> {
+        forebay_inline::go_home().await;
+        self.fill(1).await?;
+        Ok(self.input.split_to(most.min(self.input.len())))
     }
 
     /// Runs SQL, and returns the columns of the last row as text. NULL becomes an empty text. After
