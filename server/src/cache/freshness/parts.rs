@@ -178,7 +178,7 @@ async fn purge(cache: &Cache) -> Infallible {
         // The first pass marks the missing keys, and the second one removes them.
         for pass in 0..2 {
             tokio::time::sleep(MISSING_FOR).await;
-            let makes_room = pass == 0 && is_nearly_full(parts.size());
+            let makes_room = pass == 0 && is_nearly_full(parts.bytes());
             let mut last = purge_some(cache, None, makes_room);
             while last.is_some() {
                 pauses.pause().await;
@@ -215,7 +215,7 @@ fn purge_members(cache: &Cache, members: &[Member]) {
         let mut keyspace = cache.core.store.lock(key.slot(), cache.core.clock.unix_millis());
         let is_there = keyspace.filled_by(&key).is_some() || keyspace.peek(&key).is_some();
         let mut index = index.lock();
-        match index.members.get_mut(member) {
+        match index.members.get_mut(member).map(|state| &mut state.missing_since) {
             Some(missing_since) if is_there => *missing_since = None,
             Some(Some(since)) if now - *since >= MISSING_FOR => index.remove(member),
             Some(missing_since) => *missing_since = missing_since.or(Some(now)),

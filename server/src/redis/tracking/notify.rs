@@ -11,7 +11,6 @@ use forebay_store::{Key, KeyWatcher};
 use super::table::Readers;
 use super::terms::Terms;
 use super::{ReaderId, Tracking, WRITER, Writer};
-use crate::base::budget;
 use crate::base::events::Classes;
 use crate::redis::clients::Client;
 use crate::redis::mailbox::Push;
@@ -158,16 +157,10 @@ fn enter(tracking: &Tracking, slot: u16, key: &[u8], reader: ReaderId) {
     shrink_table(tracking);
 }
 
-/// Removes keys from the table while it has more than `tracking-table-max-keys`. Their readers
-/// get invalidations.
+/// Removes keys from the table while it has more than `tracking-table-max-keys`, or exceeds its budget.
+/// Their readers get invalidations.
 pub fn shrink_table(tracking: &Tracking) {
-    /// The approximate memory of a key in the table.
-    const BYTES_OF_KEY: usize = 128;
-    let fitting = budget::QUEUE.up_to(usize::MAX).div_ceil(BYTES_OF_KEY);
-    let limit = match tracking.core.settings.tracking_table_max_keys.load(Relaxed) {
-        0 => fitting,
-        limit => limit.min(fitting),
-    };
+    let limit = tracking.core.settings.tracking_table_max_keys.load(Relaxed);
     while let Some((key, readers)) = tracking.table.take_surplus(limit) {
         readers.into_iter().for_each(|reader| invalidate(tracking, reader, &key, None));
     }

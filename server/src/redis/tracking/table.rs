@@ -16,6 +16,10 @@ use crate::base::budget;
 /// The number of slots that share one lock.
 const SLOTS_OF_PART: u16 = 64;
 
+/// The memory of a key without its name, in a map that has just grown, and that of each reader.
+const BYTES_OF_KEY: usize = 104;
+const BYTES_OF_READER: usize = 16;
+
 /// The readers of one key. Most keys have one.
 pub(crate) type Readers = SmallVec<[ReaderId; 2]>;
 
@@ -26,6 +30,8 @@ pub(crate) struct TrackingTable {
     keys: AtomicUsize,
     /// The number of readers, summed over all keys.
     items: AtomicUsize,
+    /// The bytes of the keys' names.
+    name_bytes: AtomicUsize,
     /// The part of the table from which the next surplus key is taken.
     next: AtomicUsize,
 }
@@ -35,7 +41,8 @@ type TablePart = HashMap<Box<[u8]>, Readers, RandomState>;
 impl Default for TrackingTable {
     fn default() -> Self {
         let parts = (0..SLOT_COUNT / SLOTS_OF_PART).map(|_| Mutex::default()).collect();
-        TrackingTable { parts, keys: AtomicUsize::new(0), items: AtomicUsize::new(0), next: AtomicUsize::new(0) }
+        let (keys, items, name_bytes, next) = Default::default();
+        TrackingTable { parts, keys, items, name_bytes, next }
     }
 }
 
@@ -48,6 +55,7 @@ impl TrackingTable {
             None => {
                 part.insert(key.into(), SmallVec::from_slice(&[reader]));
                 self.keys.fetch_add(1, Relaxed);
+                self.name_bytes.fetch_add(key.len(), Relaxed);
             }
         }
         self.items.fetch_add(1, Relaxed);
@@ -59,7 +67,7 @@ impl TrackingTable {
         let readers = part.remove(key).unwrap_or_default();
         if !readers.is_empty() {
             budget::shrink(&mut part);
-            self.forget(1, readers.len());
+            self.forget(key, &readers);
         }
         readers
     }
@@ -81,25 +89,26 @@ impl TrackingTable {
         part.retain(|key, readers| {
             let is_selected = selects(forebay_cluster::slot_of(key));
             if is_selected {
+                self.forget(key, readers);
                 taken.push((Bytes::copy_from_slice(key), std::mem::take(readers)));
             }
             !is_selected
         });
         budget::shrink(&mut part);
-        self.forget(taken.len(), taken.iter().map(|(_, readers)| readers.len()).sum());
         taken
     }
 
-    /// Removes and returns one key if the table has more than `limit` keys. 0 stands for no limit.
+    /// Removes and returns one key if the table has more than `limit` keys, or exceeds its budget. A `limit`
+    /// of 0 allows any number.
     pub(crate) fn take_surplus(&self, limit: usize) -> Option<(Bytes, Readers)> {
-        if limit == 0 || self.keys() <= limit {
+        if (limit == 0 || self.keys() <= limit) && self.bytes() <= budget::QUEUE.up_to(usize::MAX) {
             return None;
         }
         for _ in 0..self.parts.len() {
             let mut part = self.parts[self.next.fetch_add(1, Relaxed) % self.parts.len()].lock();
             let some = part.keys().next().cloned();
             if let Some((key, readers)) = some.and_then(|key| part.remove_entry(&key)) {
-                self.forget(1, readers.len());
+                self.forget(&key, &readers);
                 return Some((Bytes::from(key), readers));
             }
         }
@@ -122,9 +131,14 @@ impl TrackingTable {
         &self.parts[usize::from(slot / SLOTS_OF_PART)]
     }
 
-    fn forget(&self, keys: usize, items: usize) {
-        self.keys.fetch_sub(keys, Relaxed);
-        self.items.fetch_sub(items, Relaxed);
+    fn bytes(&self) -> usize {
+        self.keys() * BYTES_OF_KEY + self.items() * BYTES_OF_READER + self.name_bytes.load(Relaxed)
+    }
+
+    fn forget(&self, key: &[u8], readers: &Readers) {
+        self.keys.fetch_sub(1, Relaxed);
+        self.items.fetch_sub(readers.len(), Relaxed);
+        self.name_bytes.fetch_sub(key.len(), Relaxed);
     }
 }
 
@@ -164,7 +178,7 @@ mod tests {
         assert_eq!(table.keys(), keys.len() - taken.len());
         let left = table.keys();
         let one_by_one: usize = (0..SLOT_COUNT).map(|slot| table.take_slot(slot).len()).sum();
-        assert_eq!((one_by_one, table.keys(), table.items()), (left, 0, 0));
+        assert_eq!((one_by_one, table.keys(), table.items(), table.bytes()), (left, 0, 0, 0));
     }
 
     #[test]

@@ -39,12 +39,20 @@ pub(crate) type Member = (u64, Arc<[u8]>);
 
 #[derive(Default)]
 pub(crate) struct Index {
-    /// Each member, with the time at which a purge first found it missing.
-    pub(super) members: BTreeMap<Member, Option<Instant>>,
+    pub(super) members: BTreeMap<Member, MemberState>,
+    /// The bytes of the members' keys.
+    key_bytes: u64,
     /// The size at which the next purge is due.
     pub(crate) limit: usize,
     /// By the hashes of their names.
     rosters: HashMap<u64, Roster>,
+}
+
+pub(super) struct MemberState {
+    /// The time at which a purge first found the key missing.
+    pub(super) missing_since: Option<Instant>,
+    /// The members that were entered together share their key, and each counts a part of its bytes.
+    key_bytes: u64,
 }
 
 #[derive(Default)]
@@ -66,13 +74,24 @@ impl Index {
     }
 
     pub(crate) fn remove(&mut self, member: &Member) {
-        if let (Some(_), Some(roster)) = (self.members.remove(member), self.rosters.get_mut(&member.0)) {
+        let Some(state) = self.members.remove(member) else { return };
+        self.key_bytes -= state.key_bytes;
+        if let Some(roster) = self.rosters.get_mut(&member.0) {
             roster.size = roster.size.saturating_sub(1);
         }
     }
 
+    fn insert(&mut self, member: Member, key_bytes: u64) {
+        let former = self.members.insert(member, MemberState { missing_since: None, key_bytes });
+        self.key_bytes = self.key_bytes + key_bytes - former.map_or(0, |former| former.key_bytes);
+    }
+
+    fn bytes(&self) -> u64 {
+        self.members.len() as u64 * BYTES_OF_MEMBER + self.key_bytes
+    }
+
     fn is_crowded(&self, maxmemory: u64) -> bool {
-        maxmemory > 0 && self.members.len() as u64 * BYTES_OF_MEMBER > maxmemory / SHARE_FOR_LISTS
+        maxmemory > 0 && self.bytes() > maxmemory / SHARE_FOR_LISTS
     }
 
     /// Counts a new member of a roster. False if it does not fit.
@@ -110,7 +129,7 @@ impl Parts {
         for part in &parts {
             let member = member(part);
             if roster_of(part).is_none() || index.admits(&member, rules.definition) {
-                index.members.insert(member, None);
+                index.insert(member, key.len().div_ceil(parts.len()) as u64);
             }
         }
         if index.members.len() > index.limit {
@@ -121,11 +140,11 @@ impl Parts {
 
     /// False if no further loaded value may enter the index. A purge then makes room.
     pub fn has_room(&self) -> bool {
-        let size = self.size();
-        if is_nearly_full(size) {
+        let bytes = self.bytes();
+        if is_nearly_full(bytes) {
             self.has_grown.notify_one();
         }
-        size < capacity()
+        bytes < capacity()
     }
 
     pub fn has_keys_in(&self, part: &[u8]) -> bool {
@@ -134,7 +153,7 @@ impl Parts {
 
     /// The approximate memory of the index.
     pub fn bytes(&self) -> u64 {
-        self.size() as u64 * BYTES_OF_MEMBER
+        self.index.lock().bytes()
     }
 
     /// The number of keys in the index. A key counts once for each of its parts.
@@ -144,10 +163,11 @@ impl Parts {
 }
 
 /// True if a purge should drop some loaded entries.
-pub(crate) fn is_nearly_full(size: usize) -> bool {
-    size >= capacity() - capacity() / DROPPED_SHARE
+pub(crate) fn is_nearly_full(bytes: u64) -> bool {
+    bytes >= capacity() - capacity() / DROPPED_SHARE as u64
 }
 
-fn capacity() -> usize {
-    budget::INDEX.up_to(usize::MAX) / BYTES_OF_MEMBER as usize
+/// In bytes.
+fn capacity() -> u64 {
+    budget::INDEX.up_to(usize::MAX) as u64
 }
