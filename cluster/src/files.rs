@@ -115,6 +115,16 @@ pub fn move_aside(path: &Path) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
+/// Copies a damaged file to `NAME.damaged-TIME`.
+///
+/// # Errors
+/// When the copy cannot be written. No part of it is left then.
+pub fn copy_aside(path: &Path) -> io::Result<()> {
+    let (aside, mut copy) = create_beside(path, DAMAGED)?;
+    let copied = File::open(path).and_then(|mut file| io::copy(&mut file, &mut copy)).and_then(|_| copy.sync_all());
+    copied.and_then(|()| sync_directory_of(path)).inspect_err(|_| drop(fs::remove_file(&aside)))
+}
+
 /// Waits until the name of a new file is on disk.
 ///
 /// # Errors
@@ -122,6 +132,40 @@ pub fn move_aside(path: &Path) -> io::Result<PathBuf> {
 pub fn sync_directory_of(file: &Path) -> io::Result<()> {
     let directory = file.parent().filter(|directory| !directory.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// True if a write has failed because the disk or the user's quota is full.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+/// Allocates the blocks for the first `length` bytes of the file, and keeps its size. Writes there
+/// then succeed on a full disk, unless the file system copies on write.
+///
+/// # Errors
+/// When the disk is full, or its file system cannot do that, as with NFS.
+pub fn preallocate(file: &File, length: u64) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    return Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, length)?);
+    #[cfg(not(target_os = "linux"))]
+    return Err(io::Error::new(ErrorKind::Unsupported, format!("{length} bytes of {file:?} cannot be reserved")));
+}
+
+/// The room on a file system, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSpace {
+    pub free: u64,
+    pub size: u64,
+}
+
+impl DiskSpace {
+    /// # Errors
+    /// When the directory does not exist.
+    pub fn of(directory: &Path) -> io::Result<DiskSpace> {
+        let status = rustix::fs::statvfs(directory)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(status.f_frsize);
+        Ok(DiskSpace { free: bytes(status.f_bavail), size: bytes(status.f_blocks) })
+    }
 }
 
 /// The path `NAME.SUFFIX`.

@@ -387,6 +387,17 @@ impl Membership {
         .boxed()
     }
 
+    /// True if this node votes, although enough other members are up to vote without it. A leaving
+    /// node should stay until the leader has moved its vote, or the others might lack a majority.
+    pub fn has_vote_to_hand_on(&self) -> bool {
+        let Some(raft_node) = self.node.raft_node.get() else { return false };
+        let (state, own) = (self.node.state(), raft_node.identity.number);
+        let others = state.members().filter(|it| it.standing == crate::state::Standing::Up && it.number != own);
+        state.level() >= crate::release::levels::STAND_INS
+            && others.count() >= voters::TOLERANT_VOTERS
+            && grants::is_voter(&raft_node.metrics(), own)
+    }
+
     /// Ends this node's lease for good, so that it serves no further request.
     pub fn end_lease(&self) {
         self.node.lease.end_for_good();

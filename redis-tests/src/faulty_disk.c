@@ -1,8 +1,9 @@
 // Makes the writes of one file fail, or its syncs slow. A process loads this library by LD_PRELOAD.
 // The file that FAULTY_DISK names has the present fault: "PATH ERRNO DELAY_MS". It applies to PATH,
-// and to PATH.new, which replaces it.
+// and to PATH with a suffix of digits or "new". Each sync adds "SIZE PATH" to FAULTY_DISK.synced.
 
 #define _GNU_SOURCE
+#include <ctype.h>
 #include <errno.h>
 #include <limits.h>
 #include <stdio.h>
@@ -12,6 +13,18 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#ifdef SYNC_DELAY_MS
+// For benchmarks: all syncs are slow, and other calls cost nothing more.
+int fsync(int descriptor) {
+    usleep(SYNC_DELAY_MS * 1000);
+    return syscall(SYS_fsync, descriptor);
+}
+
+int fdatasync(int descriptor) {
+    usleep(SYNC_DELAY_MS * 1000);
+    return syscall(SYS_fdatasync, descriptor);
+}
+#else
 static int fails(int descriptor, int is_sync) {
     struct stat status;
     const char *control = getenv("FAULTY_DISK");
@@ -25,7 +38,9 @@ static int fails(int descriptor, int is_sync) {
     snprintf(link, sizeof link, "/proc/self/fd/%d", descriptor);
     if (fields != 3 || readlink(link, path, sizeof path - 1) < 0) return 0;
     size_t length = strlen(faulty);
-    if (strncmp(path, faulty, length) != 0 || (path[length] && strcmp(path + length, ".new") != 0)) return 0;
+    if (strncmp(path, faulty, length) != 0) return 0;
+    const char *suffix = path + length;
+    if (*suffix && strcmp(suffix, ".new") != 0 && !(*suffix == '.' && isdigit(suffix[1]))) return 0;
     if (is_sync) usleep(delay_ms * 1000);
     errno = error;
     return error != 0;
@@ -39,10 +54,25 @@ ssize_t pwrite64(int descriptor, const void *bytes, size_t count, off64_t at) {
     return fails(descriptor, 0) ? -1 : syscall(SYS_pwrite64, descriptor, bytes, count, at);
 }
 
+static int sync_and_record(int descriptor, int call) {
+    struct stat status;
+    char link[64], path[PATH_MAX] = "", record[PATH_MAX];
+    const char *control = getenv("FAULTY_DISK");
+    if (fstat(descriptor, &status) != 0 || fails(descriptor, 1) || syscall(call, descriptor) != 0) return -1;
+    snprintf(link, sizeof link, "/proc/self/fd/%d", descriptor);
+    if (!control || readlink(link, path, sizeof path - 1) < 0) return 0;
+    snprintf(record, sizeof record, "%s.synced", control);
+    FILE *synced = fopen(record, "ae");
+    if (!synced) return -1;
+    fprintf(synced, "%lld %s\n", (long long)status.st_size, path);
+    return fclose(synced);
+}
+
 int fsync(int descriptor) {
-    return fails(descriptor, 1) ? -1 : syscall(SYS_fsync, descriptor);
+    return sync_and_record(descriptor, SYS_fsync);
 }
 
 int fdatasync(int descriptor) {
-    return fails(descriptor, 1) ? -1 : syscall(SYS_fdatasync, descriptor);
+    return sync_and_record(descriptor, SYS_fdatasync);
 }
+#endif

@@ -162,7 +162,9 @@ impl Core {
 
     /// True if expired entries stay until a request finds them.
     pub fn expires_nothing(&self, now: UnixMillis) -> bool {
-        !self.settings.active_expire.load(Relaxed) || self.is_upkeep_paused(now)
+        !self.settings.active_expire.load(Relaxed)
+            || self.gates.is_restoring.load(Relaxed)
+            || self.is_upkeep_paused(now)
     }
 
     /// The time by which the entries of other owners expire here.

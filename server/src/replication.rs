@@ -34,12 +34,15 @@
 //! A command can change keys of several slots. Each replica gets these changes in one record
 //! ([`joint`]).
 //!
+//! With `appendonly`, each node also writes the effects to its disk ([`aof`]).
+//!
 //! Under a lease, a replica answers reads in its owner's place ([`read_leases`]).
 //!
 //! Locks are taken in this order: shard, [`SlotLog`], outbox or another part of a [`Peer`]. A
 //! thread that locks several [`SlotLog`]s locks them in ascending order of their slots.
 
 pub mod ack;
+pub mod aof;
 mod audit;
 mod clock_steps;
 pub mod clocks;
@@ -61,9 +64,9 @@ mod slot_log;
 mod stream;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -110,6 +113,11 @@ pub struct Replication {
     latest_streams: Mutex<HashMap<NodeNumber, Arc<AtomicU64>>>,
     /// True once all nodes can read [`effect::Record::Piece`].
     pub(crate) sends_pieces: AtomicBool,
+    /// True once all nodes can read [`effect::Record::Sync`].
+    pub(crate) asks_for_syncs: AtomicBool,
+    /// Notified when a peer has acknowledged a sync.
+    has_synced_more: Notify,
+    aof: OnceLock<Arc<aof::AppendOnlyLog>>,
     /// The bytes of huge values whose replacements are arriving.
     superseded_bytes: AtomicU64,
     /// The same switches as the node's own.
@@ -235,6 +243,9 @@ impl Default for Replication {
             last_stream: AtomicU64::new(slot_log::NO_STREAM),
             latest_streams: Mutex::default(),
             sends_pieces: AtomicBool::new(false),
+            asks_for_syncs: AtomicBool::new(false),
+            has_synced_more: Notify::new(),
+            aof: OnceLock::new(),
             superseded_bytes: AtomicU64::new(0),
             guards: Guards::default(),
             readable: ReadableSlots::default(),

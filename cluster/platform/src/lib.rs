@@ -59,18 +59,24 @@ fn spawn_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHan
     })
 }
 
-/// Starts a task in the place of a thread that writes batches of up to `limit` jobs.
+/// Starts a task in the place of a thread that writes batches of up to `limit` jobs. If `write`
+/// returns a pause, it is called again after that time, even without further jobs.
 pub fn simulate_writer<T: Send + 'static>(
     mut queue: mpsc::Receiver<T>,
     limit: usize,
-    mut write: impl FnMut(Vec<T>) -> ControlFlow<()> + Send + 'static,
+    mut write: impl FnMut(Vec<T>) -> ControlFlow<(), Option<Duration>> + Send + 'static,
 ) {
     tokio::spawn(async move {
         let mut jobs = Vec::new();
         while queue.recv_many(&mut jobs, limit).await > 0 {
             wait_for_disk().await;
-            if write(std::mem::take(&mut jobs)).is_break() {
-                break;
+            loop {
+                match write(std::mem::take(&mut jobs)) {
+                    ControlFlow::Break(()) => return,
+                    ControlFlow::Continue(None) => break,
+                    ControlFlow::Continue(Some(pause)) => tokio::time::sleep(pause).await,
+                }
+                jobs.extend(std::iter::from_fn(|| queue.try_recv().ok()));
             }
         }
     });

@@ -54,6 +54,10 @@ pub mod levels {
     pub const PAUSED_FEEDS: Release = Release::new(0, 15);
     /// The cluster learns the queries of `FOREBAY.QUERY`.
     pub const LEARNED_QUERIES: Release = Release::new(0, 15);
+    /// Other nodes get copies of a slot whose planned nodes are shutting down.
+    pub const STAND_INS: Release = Release::new(0, 15);
+    /// Replicas acknowledge syncs of their append-only logs, and a failover may wait for these logs.
+    pub const APPEND_ONLY_LOG: Release = Release::new(0, 15);
 }
 
 impl Release {

@@ -155,12 +155,6 @@ impl Topology {
         self.placement == Placement::Together
     }
 
-    /// True if another member is up, and so could take over this process's slots.
-    pub fn has_heir(&self) -> bool {
-        let here = self.number_here();
-        self.nodes.iter().any(|node| Some(node.number) != here && node.standing == Standing::Up)
-    }
-
     /// The node that serves `slot`. `None` for a short while after its owner went down, or longer
     /// if no other node can take the slot.
     ///
@@ -430,12 +424,12 @@ mod tests {
     fn only_another_member_that_is_up_can_take_over() {
         let mut state = ClusterState::new(ClusterId([1; 16]), 2);
         let here = join(&mut state, 1);
-        assert!(!Topology::of(&state, Some(here)).has_heir());
+        assert!(!state.has_successor(here));
         let other = join(&mut state, 2);
-        assert!(Topology::of(&state, Some(here)).has_heir());
+        assert!(state.has_successor(here));
         state.apply(StateChange::Drain { number: here });
-        assert!(Topology::of(&state, Some(here)).has_heir(), "it is being drained");
-        assert!(!Topology::of(&state, Some(other)).has_heir());
+        assert!(state.has_successor(here), "it is being drained");
+        assert!(!state.has_successor(other));
     }
 
     fn join(state: &mut ClusterState, node: u8) -> NodeNumber {

@@ -7,10 +7,12 @@
 //! If the last commit is damaged, redb takes it for one that a crash has interrupted, and silently
 //! returns to the commit before. Raft must not forget a vote or an entry in this way. So the file
 //! counts its commits, and is refused if it has fewer than its [`Watermark`] says.
+//!
+//! The file keeps room behind its end, so that Raft goes on when other files have filled the disk.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use openraft::entry::RaftEntry;
@@ -38,6 +40,8 @@ const LAYOUT: u32 = 1;
 /// The size of redb's page cache. A small cache suffices, because the content of the file is also
 /// kept in memory.
 const PAGE_CACHE: usize = 4 << 20;
+/// The room that the file keeps beyond twice its size, in bytes. redb grows a file by doubling it.
+const RESERVE: u64 = 4 << 20;
 /// The length of a checksum in bytes.
 const SEAL: usize = size_of::<u64>();
 
@@ -61,6 +65,8 @@ pub enum DiskError {
     OtherRelease { path: String, problem: String },
     #[error("{path}: {problem}\n  hint: the data directory must be writable, and its disk must have room")]
     Io { path: String, problem: String },
+    #[error("{path}: {problem}\n  hint: make room on its disk")]
+    Full { path: String, problem: String },
 }
 
 /// Why the content of a file cannot be used.
@@ -155,8 +161,12 @@ impl Edit {
 
 /// The open file, or a database in memory in its place.
 pub(super) struct Disk {
-    /// `None` after [`Disk::close`].
+    /// `None` after [`Disk::close`], and after a write to a full disk.
     database: Option<Database>,
+    /// `None` for a database in memory.
+    file: Option<PathBuf>,
+    /// The size of the file when its reserve was allocated.
+    reserved_at: Option<u64>,
     /// The file's path, for messages.
     path: String,
     commits: Level,
@@ -182,23 +192,22 @@ impl Disk {
 
     fn open_file(path: &Path) -> Result<(Disk, Contents), DiskError> {
         let name = path.display().to_string();
-        let file = files::open(path).map_err(|error| DiskError::Io { path: name.clone(), problem: text(error) })?;
-        let database = FileBackend::new(file).and_then(|file| builder().create_with_backend(file));
-        let database = database.map_err(|error| why_not_opened(&name, error))?;
-        let (mut disk, contents) = Disk::of(database, name)?;
+        let (mut disk, contents) = Disk::of(open_database(path)?, name)?;
         let (watermark, level) = Watermark::open(path);
         if level.file == disk.commits.file && level.reached > disk.commits.reached {
             let (found, written) = (disk.commits.reached, level.reached);
             return Err(disk.damage(format!("it has only {found} of the {written} commits that were written")));
         }
-        disk.watermark = Some(watermark);
+        (disk.watermark, disk.file) = (Some(watermark), Some(path.to_owned()));
+        disk.reserve();
         Ok((disk, contents))
     }
 
     fn of(database: Database, path: String) -> Result<(Disk, Contents), DiskError> {
         let commits = Level { file: rand::random(), reached: 0 };
         let slow_writes = SlowWrites::default();
-        let mut disk = Disk { database: Some(database), path, commits, watermark: None, slow_writes };
+        let (database, file, reserved_at, watermark) = (Some(database), None, None, None);
+        let mut disk = Disk { database, file, reserved_at, path, commits, watermark, slow_writes };
         let contents = disk.load()?;
         Ok((disk, contents))
     }
@@ -207,8 +216,12 @@ impl Disk {
         &self.path
     }
 
-    /// Applies all changes in one transaction, and returns when they are on the disk. Blocks.
-    pub(super) fn write(&mut self, edits: impl IntoIterator<Item = Edit>) -> Result<(), DiskError> {
+    /// Applies all changes in one transaction, and returns when they are on the disk. Blocks. After
+    /// [`DiskError::Full`], the same changes can be written again, with further ones behind them.
+    pub(super) fn write(&mut self, edits: &[Edit]) -> Result<(), DiskError> {
+        if let (None, Some(file)) = (&self.database, &self.file) {
+            self.database = Some(open_database(file)?);
+        }
         let database = self.database.as_ref().ok_or_else(|| self.failure("the file is closed"))?;
         let (commits, began) = (Level { reached: self.commits.reached + 1, ..self.commits }, Instant::now());
         let count = Edit::put(Item::Commits, &(commits.file, commits.reached));
@@ -217,19 +230,28 @@ impl Disk {
             {
                 let mut log = transaction.open_table(LOG)?;
                 let mut items = transaction.open_table(ITEMS)?;
-                for edit in edits.into_iter().chain([count]) {
+                for edit in edits.iter().chain([&count]) {
                     match edit {
                         Edit::Put(item, value) => drop(items.insert(item.name(), value.as_slice())?),
-                        Edit::Append(index, value) => drop(log.insert(index, value.as_slice())?),
-                        Edit::CutFrom(first) => log.retain_in(first.., |_, _| false)?,
-                        Edit::CutThrough(last) => log.retain_in(..=last, |_, _| false)?,
+                        Edit::Append(index, value) => drop(log.insert(*index, value.as_slice())?),
+                        Edit::CutFrom(first) => log.retain_in(*first.., |_, _| false)?,
+                        Edit::CutThrough(last) => log.retain_in(..=*last, |_, _| false)?,
                     }
                 }
             }
             transaction.commit()?;
             Ok(())
         })();
-        written.map_err(|error| self.failure(error))?;
+        match written {
+            Err(redb::Error::Io(error)) if files::is_full(&error) && self.file.is_some() => {
+                // After an error, redb refuses all writes until the file is opened again.
+                self.database = None;
+                self.database = self.file.as_deref().and_then(|file| open_database(file).ok());
+                return Err(io_error(self.path.clone(), &error));
+            }
+            written => written.map_err(|error| self.failure(error))?,
+        }
+        self.reserve();
         self.slow_writes.note(&self.path, began);
         self.commits = commits;
         if let Some(watermark) = &mut self.watermark {
@@ -240,7 +262,18 @@ impl Disk {
 
     /// Closes the file, so that it can be opened again.
     pub(super) fn close(&mut self) {
-        self.database = None;
+        (self.database, self.file) = (None, None);
+    }
+
+    /// Allocates the reserve again if the file's size has changed. After a failure, the node goes on
+    /// without one.
+    fn reserve(&mut self) {
+        let Some(path) = self.file.as_ref().filter(|_| cfg!(target_os = "linux")) else { return };
+        let size = std::fs::metadata(path).map(|metadata| metadata.len()).ok();
+        if let Some(size) = size.filter(|size| self.reserved_at != Some(*size)) {
+            let reserved = files::open(path).and_then(|file| files::preallocate(&file, 2 * size + RESERVE));
+            self.reserved_at = (!reserved.is_err_and(|error| files::is_full(&error))).then_some(size);
+        }
     }
 
     fn load(&mut self) -> Result<Contents, DiskError> {
@@ -252,7 +285,7 @@ impl Disk {
             tables.count() == 0
         };
         if is_new {
-            self.write([Edit::put(Item::Layout, &LAYOUT)])?;
+            self.write(&[Edit::put(Item::Layout, &LAYOUT)])?;
         }
         let database = self.database.as_ref().ok_or_else(|| self.failure("the file is closed"))?;
         let (contents, commits) = read(database).map_err(|unreadable| match unreadable {
@@ -263,7 +296,7 @@ impl Disk {
             Some((file, reached)) => self.commits = Level { file, reached },
             // An earlier release has created the file. Its id must be in it before the first vote
             // or entry, or the loss of that commit would look like the file of that release.
-            None => self.write([])?,
+            None => self.write(&[])?,
         }
         Ok(contents)
     }
@@ -308,6 +341,18 @@ fn read(database: &Database) -> Result<(Contents, Option<(u64, u64)>), Unreadabl
     Ok((contents, item(&items, Item::Commits)?))
 }
 
+fn open_database(path: &Path) -> Result<Database, DiskError> {
+    let name = path.display().to_string();
+    let file = files::open(path).map_err(|error| io_error(name.clone(), &error))?;
+    let database = FileBackend::new(file).and_then(|file| builder().create_with_backend(file));
+    database.map_err(|error| why_not_opened(&name, error))
+}
+
+fn io_error(path: String, error: &std::io::Error) -> DiskError {
+    let problem = text(error);
+    if files::is_full(error) { DiskError::Full { path, problem } } else { DiskError::Io { path, problem } }
+}
+
 fn builder() -> Builder {
     let mut builder = Builder::new();
     builder.set_cache_size(PAGE_CACHE).set_check_integrity_on_open(true);
@@ -323,7 +368,7 @@ fn why_not_opened(path: &str, error: DatabaseError) -> DiskError {
         DatabaseError::Storage(StorageError::Io(error))
             if !matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
         {
-            DiskError::Io { path, problem: error.to_string() }
+            io_error(path, &error)
         }
         error => DiskError::Damaged { path, problem: error.to_string() },
     }
@@ -369,23 +414,23 @@ pub(super) mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    /// Storage that can run out of space.
+    /// Storage whose writes can fail.
     #[derive(Debug)]
-    struct Filling {
+    struct Failing {
         kept: InMemoryBackend,
-        is_full: Arc<AtomicBool>,
+        is_broken: Arc<AtomicBool>,
     }
 
-    impl Filling {
+    impl Failing {
         fn check(&self) -> io::Result<()> {
-            match self.is_full.load(Ordering::Relaxed) {
-                true => Err(io::ErrorKind::StorageFull.into()),
+            match self.is_broken.load(Ordering::Relaxed) {
+                true => Err(io::ErrorKind::ReadOnlyFilesystem.into()),
                 false => Ok(()),
             }
         }
     }
 
-    impl redb::StorageBackend for Filling {
+    impl redb::StorageBackend for Failing {
         fn len(&self) -> io::Result<u64> {
             self.kept.len()
         }
@@ -409,12 +454,12 @@ pub(super) mod tests {
         }
     }
 
-    /// A disk, and the switch that makes it full.
-    pub(in super::super) fn filling() -> (Disk, Arc<AtomicBool>) {
-        let is_full = Arc::new(AtomicBool::new(false));
-        let backend = Filling { kept: InMemoryBackend::new(), is_full: Arc::clone(&is_full) };
+    /// A disk, and the switch that makes its writes fail.
+    pub(in super::super) fn failing() -> (Disk, Arc<AtomicBool>) {
+        let is_broken = Arc::new(AtomicBool::new(false));
+        let backend = Failing { kept: InMemoryBackend::new(), is_broken: Arc::clone(&is_broken) };
         let database = builder().create_with_backend(backend).expect("there is room");
-        (Disk::of(database, "/data/raft.redb".to_owned()).expect("a new one").0, is_full)
+        (Disk::of(database, "/data/raft.redb".to_owned()).expect("a new one").0, is_broken)
     }
 
     fn identity() -> Identity {
@@ -426,7 +471,7 @@ pub(super) mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let (mut disk, empty) = Disk::open(Some(directory.path())).expect("a new file");
         assert!(empty.identity.is_none() && empty.entries.is_empty());
-        disk.write([Edit::put(Item::Identity, &identity())]).expect("room");
+        disk.write(&[Edit::put(Item::Identity, &identity())]).expect("room");
         drop(disk);
         let (_, contents) = Disk::open(Some(directory.path())).expect("our file");
         assert_eq!(contents.identity, Some(identity()));
@@ -456,7 +501,7 @@ pub(super) mod tests {
     fn altered_content_is_detected() {
         let directory = tempfile::tempdir().expect("a directory");
         let (mut disk, _) = Disk::open(Some(directory.path())).expect("a new file");
-        disk.write([Edit::put(Item::Identity, &identity())]).expect("room");
+        disk.write(&[Edit::put(Item::Identity, &identity())]).expect("room");
         drop(disk);
         let path = directory.path().join(FILE);
         let whole = fs::read(&path).expect("the file");
@@ -473,9 +518,9 @@ pub(super) mod tests {
     /// last commit.
     fn crashed(directory: &Path) -> [Vec<u8>; 2] {
         let (mut disk, _) = Disk::open(Some(directory)).expect("a new file");
-        disk.write([Edit::put(Item::Identity, &identity())]).expect("room");
+        disk.write(&[Edit::put(Item::Identity, &identity())]).expect("room");
         for term in 1..=9 {
-            disk.write([Edit::put(Item::Vote, &Vote::new(term, 2))]).expect("room");
+            disk.write(&[Edit::put(Item::Vote, &Vote::new(term, 2))]).expect("room");
         }
         let path = directory.join(FILE);
         [path.clone(), Watermark::path_of(&path)].map(|path| fs::read(path).expect("a file"))
@@ -532,7 +577,7 @@ pub(super) mod tests {
     fn a_log_of_a_later_layout_does_not_count_as_damaged() {
         let directory = tempfile::tempdir().expect("a directory");
         let (mut disk, _) = Disk::open(Some(directory.path())).expect("a new file");
-        disk.write([Edit::put(Item::Layout, &(LAYOUT + 1))]).expect("room");
+        disk.write(&[Edit::put(Item::Layout, &(LAYOUT + 1))]).expect("room");
         drop(disk);
         let refused = Disk::open(Some(directory.path())).err().expect("another layout");
         assert!(matches!(refused, DiskError::OtherRelease { .. }), "{refused}");

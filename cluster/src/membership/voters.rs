@@ -5,7 +5,8 @@
 //! confirmation. A member that is down keeps its vote until another member can take it. Otherwise a
 //! cluster of three with one node down would have only one voter, because two is an even number,
 //! and would depend on that single node. A [`Lost`](Standing::Lost) member, whose slots were
-//! assigned to other nodes, does not keep its vote.
+//! assigned to other nodes, does not keep its vote. Nor does a member that shuts down while three
+//! others can vote, because it may never return.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -14,6 +15,9 @@ use crate::state::{Member, Standing};
 
 /// The most voters. Each change waits for a majority of them.
 const MAX_VOTERS: usize = 5;
+
+/// The fewest voters that tolerate a failure.
+pub(super) const TOLERANT_VOTERS: usize = 3;
 
 /// A member as a possible voter.
 #[derive(Clone, Debug)]
@@ -55,8 +59,11 @@ impl Elector {
 pub(super) fn choose(electors: &[Elector]) -> BTreeSet<NodeNumber> {
     let present: BTreeSet<NodeNumber> =
         electors.iter().filter(|elector| elector.votes).map(|elector| elector.number).collect();
+    let running = electors.iter().filter(|elector| elector.standing == Standing::Up && elector.rank().is_some());
+    let needs_leaving = running.count() < TOLERANT_VOTERS;
+    let electors: Vec<_> = electors.iter().filter(|it| needs_leaving || it.standing != Standing::Leaving).collect();
     let wanted = odd(electors.iter().filter(|elector| elector.counts()).count().min(MAX_VOTERS));
-    let mut candidates: Vec<&Elector> = electors.iter().filter(|elector| elector.rank().is_some()).collect();
+    let mut candidates: Vec<&Elector> = electors.into_iter().filter(|elector| elector.rank().is_some()).collect();
     let mut chosen: Vec<&Elector> = Vec::new();
     while chosen.len() < wanted && !candidates.is_empty() {
         let best = best(&candidates, &chosen);
@@ -151,6 +158,14 @@ mod tests {
         assert_eq!(chosen(&two), [2]);
         let alone = [elector(1, Standing::Leaving, true), elector(2, Standing::Down, false)];
         assert_eq!(chosen(&alone), [1]);
+    }
+
+    #[test]
+    fn three_new_nodes_take_all_votes_from_the_nodes_that_they_replace() {
+        let standing = |number| if number <= 3 { Standing::Leaving } else { Standing::Up };
+        let electors: Vec<_> = (1..=6).map(|number| elector(number, standing(number), number <= 5)).collect();
+        assert_eq!(chosen(&electors), [4, 5, 6]);
+        assert_eq!(chosen(&electors[..5]), [1, 2, 3, 4, 5], "two nodes would tolerate no failure");
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! The only thread that writes the Raft log to the disk. Writes that arrive while it is busy share
 //! its next transaction. Thus one sync is enough for many entries, and the disk never blocks a
 //! thread of tokio.
+//!
+//! If the disk is full, the writes wait until it has room. Raft stops on this node meanwhile, but the
+//! process keeps its memory, which may have the last copy of keys.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -10,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
-use super::disk::{Disk, Edit};
+use super::disk::{Disk, DiskError, Edit};
 
 /// The most jobs that the thread takes from the queue before it writes a transaction. The
 /// transaction also contains the [`Job::Lazy`] writes that the thread took earlier and has not
@@ -23,6 +26,9 @@ const MAX_WAITING: usize = 4096;
 
 /// When the queue is full, [`Writer::close`] waits for this time before it tries again.
 const UNTIL_ROOM: Duration = Duration::from_millis(10);
+
+/// The pause between two attempts to write to a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
 
 /// Called when a write is on the disk, or has failed.
 type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -44,7 +50,7 @@ impl Writer {
     /// Starts the thread.
     pub(super) fn start(disk: Disk) -> io::Result<Writer> {
         let (jobs, queue) = mpsc::channel(MAX_WAITING);
-        let mut batches = Batches { disk, failure: None, edits: Vec::new() };
+        let mut batches = Batches { disk, failure: None, edits: Vec::new(), waiting: Vec::new(), is_full: false };
         if forebay_platform::is_simulated() {
             forebay_platform::simulate_writer(queue, BATCH, move |jobs| batches.write(jobs));
         } else {
@@ -105,17 +111,26 @@ struct Batches {
     /// the node restarts.
     failure: Option<String>,
     edits: Vec<Edit>,
+    waiting: Vec<Done>,
+    /// True if the last attempt has found the disk full.
+    is_full: bool,
 }
 
 impl Batches {
     fn run(mut self, mut queue: mpsc::Receiver<Job>) {
         let mut jobs = Vec::new();
-        while queue.blocking_recv_many(&mut jobs, BATCH) > 0 && self.write(std::mem::take(&mut jobs)).is_continue() {}
+        while self.is_full && !queue.is_closed() || queue.blocking_recv_many(&mut jobs, BATCH) > 0 {
+            let ControlFlow::Continue(pause) = self.write(std::mem::take(&mut jobs)) else { return };
+            if let Some(pause) = pause {
+                thread::sleep(pause);
+                jobs.extend(std::iter::from_fn(|| queue.try_recv().ok()));
+            }
+        }
     }
 
-    fn write(&mut self, jobs: Vec<Job>) -> ControlFlow<()> {
-        let Batches { disk, failure, edits } = self;
-        let mut waiting: Vec<Done> = Vec::new();
+    /// Continues with a pause if the write must be repeated.
+    fn write(&mut self, jobs: Vec<Job>) -> ControlFlow<(), Option<Duration>> {
+        let Batches { disk, failure, edits, waiting, is_full } = self;
         let mut close = None;
         for job in jobs {
             match job {
@@ -131,16 +146,26 @@ impl Batches {
             }
         }
         if waiting.is_empty() && close.is_none() {
-            return ControlFlow::Continue(());
+            return ControlFlow::Continue(None);
         }
         if failure.is_none() && !edits.is_empty() {
-            *failure = disk.write(edits.drain(..)).err().map(|error| error.to_string());
-            if let Some(problem) = &failure {
-                tracing::error!("this node no longer takes part in the cluster: {problem}");
+            match disk.write(edits) {
+                Ok(()) if std::mem::take(is_full) => tracing::info!("the Raft log is written again"),
+                Ok(()) => {}
+                Err(problem @ DiskError::Full { .. }) if close.is_none() => {
+                    if !std::mem::replace(is_full, true) {
+                        tracing::error!("this node keeps its keys, but cannot follow its cluster for now: {problem}");
+                    }
+                    return ControlFlow::Continue(Some(FULL_DISK_PAUSE));
+                }
+                Err(problem) => {
+                    tracing::error!("this node no longer takes part in the cluster: {problem}");
+                    (*failure, *is_full) = (Some(problem.to_string()), false);
+                }
             }
         }
         edits.clear();
-        for done in waiting {
+        for done in waiting.drain(..) {
             done(failure.clone().map_or(Ok(()), |problem| Err(io::Error::other(problem))));
         }
         if let Some(sender) = close {
@@ -148,7 +173,7 @@ impl Batches {
             let _gone = sender.send(());
             return ControlFlow::Break(());
         }
-        ControlFlow::Continue(())
+        ControlFlow::Continue(None)
     }
 }
 
@@ -170,15 +195,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_error_of_a_full_disk_names_the_file_and_repeats_for_all_later_writes() {
-        let (disk, is_full) = super::super::disk::tests::filling();
+    async fn the_error_of_a_broken_disk_names_the_file_and_repeats_for_all_later_writes() {
+        let (disk, is_broken) = super::super::disk::tests::failing();
         let writer = Writer::start(disk).expect("a thread");
         let vote = super::super::raft::Vote::new(3, 2);
         writer.write(vec![Edit::put(Item::Vote, &vote)]).await.expect("there is room");
-        is_full.store(true, std::sync::atomic::Ordering::Relaxed);
-        let refused = writer.write(vec![Edit::put(Item::Vote, &vote)]).await.expect_err("no room");
+        is_broken.store(true, std::sync::atomic::Ordering::Relaxed);
+        let refused = writer.write(vec![Edit::put(Item::Vote, &vote)]).await.expect_err("it is read-only");
         assert!(refused.to_string().contains("/data/raft.redb") && refused.to_string().contains("hint:"), "{refused}");
-        is_full.store(false, std::sync::atomic::Ordering::Relaxed);
+        is_broken.store(false, std::sync::atomic::Ordering::Relaxed);
         writer.write(vec![Edit::put(Item::Vote, &vote)]).await.expect_err("the content of the disk is unknown");
         writer.close().await;
     }

@@ -3,6 +3,7 @@
 mod archive;
 mod collections;
 mod expiry;
+mod ledger;
 mod pool;
 mod registers;
 mod rows;
@@ -32,6 +33,7 @@ pub(crate) enum Request {
     Transaction,
     Expiry,
     Collection,
+    Ledger,
     Row,
     Sync,
     WriteBehind,
@@ -50,6 +52,7 @@ pub(crate) struct Clients {
     last_value: Cell<u64>,
     registers: RefCell<History>,
     transactions: RefCell<Vec<Transaction>>,
+    postings: RefCell<Vec<ledger::Posting>>,
     notes: RefCell<History>,
     /// The acknowledged fields of hashes with write-behind, each with its key.
     fields: RefCell<Vec<(String, String)>>,
@@ -60,7 +63,7 @@ pub(crate) struct Clients {
 impl Clients {
     /// `without` is a guard that each connection switches off.
     pub(crate) async fn start(world: &'static World, without: Option<Guard>) -> &'static Clients {
-        let (tasks, last_value, registers, transactions, notes, fields, floors) = Default::default();
+        let (tasks, last_value, registers, transactions, postings, notes, fields, floors) = Default::default();
         let clients = Clients {
             world,
             pool: Pool::new(without),
@@ -68,6 +71,7 @@ impl Clients {
             last_value,
             registers,
             transactions,
+            postings,
             notes,
             fields,
             floors,
@@ -105,6 +109,7 @@ impl Clients {
         self.pool.expect_answers();
         self.check_registers().await;
         self.check_transactions();
+        self.check_ledgers(faults).await;
         self.check_archive(faults).await;
         if self.world.plan.has_database {
             self.check_rows().await;
@@ -121,6 +126,7 @@ impl Clients {
             Request::Transaction if rand::random_bool(0.3) => self.transact(node).await,
             Request::Expiry if rand::random_bool(0.03) => _ = self.watch_expiry(node).await,
             Request::Collection if rand::random_bool(0.3) => self.change_collection(node).await,
+            Request::Ledger if rand::random_bool(0.3) => _ = self.post(node).await,
             Request::Row => self.use_row(node).await,
             Request::Sync if rand::random_bool(0.2) => self.sync_and_read(node).await,
             Request::WriteBehind if rand::random_bool(0.5) => self.write_behind(node).await,

@@ -3,7 +3,7 @@
 
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
@@ -15,6 +15,8 @@ use forebay_cluster::files;
 thread_local! {
     /// The files of each directory, by their inodes.
     static SYNCED: RefCell<BTreeMap<PathBuf, BTreeMap<u64, SyncedFile>>> = const { RefCell::new(BTreeMap::new()) };
+    /// True while the present machine's disk refuses all writes, as a full one does if it copies on write.
+    pub(crate) static IS_FULL: Cell<bool> = const { Cell::new(false) };
 }
 
 struct SyncedFile {
@@ -29,6 +31,8 @@ struct SyncedFile {
 pub(crate) enum Remains {
     Nothing,
     Synced,
+    /// The append-only log also keeps some of its later bytes, not always the first ones.
+    Torn,
     Written,
 }
 
@@ -59,6 +63,7 @@ pub(crate) fn crash(directory: &Path, remains: Remains, end: impl FnOnce()) -> i
     let kept = match remains {
         Remains::Nothing => Vec::new(),
         Remains::Synced => synced.into_values().map(|file| (file.path, file.content)).collect(),
+        Remains::Torn => synced.into_values().map(|file| (file.path.clone(), torn(file))).collect(),
         Remains::Written => fs::read_dir(&directory)?.map(|entry| read(entry?.path())).collect::<io::Result<_>>()?,
     };
     end();
@@ -66,4 +71,15 @@ pub(crate) fn crash(directory: &Path, remains: Remains, end: impl FnOnce()) -> i
     fs::remove_dir_all(&directory)?;
     files::create_directory(&directory)?;
     kept.iter().try_for_each(|(path, content)| files::store(path, content))
+}
+
+fn torn(SyncedFile { path, mut content, .. }: SyncedFile) -> Vec<u8> {
+    let is_segment = path.extension().and_then(|it| it.to_str()).is_some_and(|it| it.parse::<u64>().is_ok());
+    let written = fs::read(&path).ok().filter(|written| is_segment && written.starts_with(&content));
+    if let Some(unsynced) = written.as_ref().map(|written| &written[content.len()..]).filter(|it| !it.is_empty()) {
+        let end = rand::random_range(0..=unsynced.len());
+        let hole = if rand::random_bool(0.3) { rand::random_range(0..=end) } else { 0 };
+        content.extend(std::iter::repeat_n(0, hole).chain(unsynced[hole..end].iter().copied()));
+    }
+    content
 }

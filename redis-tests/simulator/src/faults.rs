@@ -20,6 +20,8 @@ pub(crate) enum Fault {
     Kill,
     /// The disk loses what was not synced, and the machine closes no connection.
     PowerLoss,
+    /// Any subset of the machines loses its power, each for a time of its own.
+    PowerLosses,
     LostDisk,
     Terminate,
     /// All machines lose their power.
@@ -33,6 +35,8 @@ pub(crate) enum Fault {
     OneWayCut,
     SlowLinks,
     SlowDisk,
+    /// The disk of one machine is full, or at times those of all.
+    FullDisk,
     ClockJump,
     Join,
     Drain,
@@ -48,9 +52,9 @@ pub(crate) enum Fault {
 
 impl Fault {
     /// The faults that leave each node's memory intact.
-    pub(crate) const PASSING: [Fault; 8] = {
+    pub(crate) const PASSING: [Fault; 9] = {
         use Fault::*;
-        [Pause, Isolation, GradualIsolation, OneWayCut, SlowLinks, SlowDisk, ClockJump, Join]
+        [Pause, Isolation, GradualIsolation, OneWayCut, SlowLinks, SlowDisk, FullDisk, ClockJump, Join]
     };
     pub(crate) const OF_DATABASE: [Fault; 7] = {
         use Fault::*;
@@ -58,9 +62,9 @@ impl Fault {
     };
     /// The faults after which the memory of a node can be gone. A drain gives up a node that is
     /// down.
-    pub(crate) const DESTRUCTIVE: [Fault; 7] = {
+    pub(crate) const DESTRUCTIVE: [Fault; 8] = {
         use Fault::*;
-        [Kill, PowerLoss, LostDisk, Terminate, Drain, Blackout, TerminateAll]
+        [Kill, PowerLoss, PowerLosses, LostDisk, Terminate, Drain, Blackout, TerminateAll]
     };
     /// The faults that have no length.
     const SUDDEN: [Fault; 7] = {
@@ -116,6 +120,9 @@ impl Faults {
         let lasting = if Fault::SUDDEN.contains(&fault) { String::new() } else { format!(" for {length:?}") };
         info!("FAULT {fault:?} at {}{lasting}", machine.name);
         REPORT.with_borrow_mut(|report| report.faults += 1);
+        if !Fault::OF_DATABASE.contains(&fault) && !matches!(fault, Fault::SlowDisk | Fault::ClockJump | Fault::Join) {
+            self.world.failures.borrow_mut().push(now()..now() + length);
+        }
         self.injected.push(fault);
         self.under_way.spawn_local(sleep(length));
     }
@@ -151,6 +158,7 @@ impl Faults {
         match fault {
             Join => self.world.machines.iter().find(|machine| machine.starts_at.get().is_none()),
             // A second one would leave too little time for requests.
+            PowerLosses if self.world.plan.is_careful => None,
             Blackout | TerminateAll if self.world.plan.is_careful || self.injected.contains(&fault) => None,
             Kill | PowerLoss | LostDisk | Terminate | Pause | Isolation | GradualIsolation
                 if self.world.plan.is_careful =>
@@ -174,14 +182,26 @@ impl Faults {
             links.cut(name, other, length);
             links.cut(other, name, length);
         }
+        let without_power = if world.plan.tears_writes { Remains::Torn } else { Remains::Synced };
         match fault {
             Fault::Kill => machine.crash(Remains::Written, length),
-            Fault::PowerLoss => machine.crash(Remains::Synced, length),
+            Fault::PowerLoss => machine.crash(without_power, length),
+            Fault::PowerLosses => {
+                for other in world.members().into_iter().filter(|other| other.name == name || rand::random()) {
+                    other.crash(without_power, length.mul_f64(rand::random()));
+                }
+            }
+            Fault::FullDisk => {
+                let are_all_full = rand::random_bool(0.3);
+                for other in world.members().into_iter().filter(|other| other.name == name || are_all_full) {
+                    other.full_until.set(other.full_until.get().max(now() + length));
+                }
+            }
             Fault::LostDisk => self.lose_disk(machine, length)?,
             Fault::Terminate => machine.terminate(),
             Fault::Blackout | Fault::TerminateAll => {
                 for machine in world.members() {
-                    if fault == Fault::Blackout { machine.crash(Remains::Synced, length) } else { machine.terminate() }
+                    if fault == Fault::Blackout { machine.crash(without_power, length) } else { machine.terminate() }
                 }
             }
             Fault::Pause => machine.paused_until.set(machine.paused_until.get().max(now() + length)),

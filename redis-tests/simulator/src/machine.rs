@@ -34,6 +34,9 @@ pub(crate) struct Machine {
     pub(crate) paused_until: Cell<Duration>,
     /// True if the next shutdown gets a second signal, and so hands no slots over.
     pub(crate) hurries: Cell<bool>,
+    /// True if the supervisor does not restart the node.
+    pub(crate) retires: Cell<bool>,
+    pub(crate) full_until: Cell<Duration>,
     pub(crate) clock_offset: Cell<i64>,
     pub(crate) platform: RefCell<SimulatedMachine>,
     crash: Cell<Option<Remains>>,
@@ -52,13 +55,16 @@ struct Process {
 
 impl Machine {
     pub(crate) fn new(name: &'static str, platform: SimulatedMachine) -> Machine {
-        let (starts_at, paused_until, hurries, clock_offset, crash, process, node) = Default::default();
+        let (starts_at, paused_until, hurries, retires, full_until, clock_offset, crash, process, node) =
+            Default::default();
         Machine {
             name,
             platform: platform.into(),
             starts_at,
             paused_until,
             hurries,
+            retires,
+            full_until,
             clock_offset,
             crash,
             process,
@@ -92,13 +98,22 @@ impl Machine {
             disk::crash(Path::new(self.name), remains, || trace::muted(|| self.end()))
                 .expect("the directory is writable");
         }
+        let is_full = now() < self.full_until.get();
+        if self.retires.get() && self.process.borrow().is_none() {
+            self.starts_at.take();
+        }
+        disk::IS_FULL.set(is_full);
         match &mut *self.process.borrow_mut() {
             Some(process) if process.main.is_finished() => self.crash(Remains::Written, Duration::ZERO),
             Some(process) if now() < self.paused_until.get() => process.missed += TICK,
             Some(process) => process.tick(),
-            place if self.starts_at.get().is_some_and(|at| at <= now()) => place.insert(self.start(plan)).tick(),
+            // A node does not start on a full disk, so its supervisor tries again later.
+            place if !is_full && self.starts_at.get().is_some_and(|at| at <= now()) => {
+                place.insert(self.start(plan)).tick()
+            }
             None => {}
         }
+        disk::IS_FULL.set(false);
     }
 
     fn start(&'static self, plan: &Plan) -> Process {

@@ -25,7 +25,7 @@ pub(crate) struct Mutation {
     symptoms: &'static [&'static str],
 }
 
-pub(crate) static MUTATIONS: [Mutation; 19] = [
+pub(crate) static MUTATIONS: [Mutation; 21] = [
     Mutation::new(Guard::Drop, &[Scene::ChangedRow], STALE_ROW, keeps_rows),
     Mutation::new(Guard::Changes, &[Scene::OvertakenLoad], STALE_ROW, keeps_rows),
     Mutation::new(Guard::Floor, &[Scene::ForgottenChange], STALE_ROW, |plan| {
@@ -68,6 +68,12 @@ pub(crate) static MUTATIONS: [Mutation; 19] = [
     Mutation::new(Guard::Lacking, &[Scene::ReadOfLostEntry], &["its expiry", EXPIRED_ROW], expires_at_replicas),
     Mutation::new(Guard::Horizon, &[Scene::StalledFeed], &["was replaced at"], |plan| {
         keeps_rows(plan) && has(plan, &[LaggingFeed])
+    }),
+    Mutation::new(Guard::Syncs, &[Scene::Blackout], &["has lost"], |plan| {
+        plan.appendfsync == Some("always") && has(plan, &[PowerLosses, Blackout])
+    }),
+    Mutation::new(Guard::CommitPoints, &[Scene::TornLog], &["only a part"], |plan| {
+        plan.appendfsync.is_some() && plan.is_together && plan.copies > 1 && has(plan, &[PowerLosses, Blackout])
     }),
 ];
 

@@ -6,7 +6,7 @@ use crate::clients::Request;
 use crate::faults::Fault;
 use crate::system::one_of;
 
-/// The first nodes form the cluster, and one more can join later.
+/// The first nodes form the cluster, and others can join later.
 pub(crate) const NAMES: [&str; 6] = ["n1", "n2", "n3", "n4", "n5", "n6"];
 
 #[derive(Debug, Default)]
@@ -16,6 +16,14 @@ pub(crate) struct Plan {
     pub(crate) min_acks: usize,
     pub(crate) is_together: bool,
     pub(crate) saves: bool,
+    /// `None` without an append-only log.
+    pub(crate) appendfsync: Option<&'static str>,
+    /// True if the log is compacted many times.
+    pub(crate) compacts: bool,
+    /// True if a power loss leaves some bytes of the log that were not synced.
+    pub(crate) tears_writes: bool,
+    /// True if there are machines for all [`NAMES`]. Otherwise only one node can join.
+    pub(crate) has_spares: bool,
     /// True if no slot waits for its last copy.
     pub(crate) gives_up_copies: bool,
     pub(crate) replica_reads: &'static str,
@@ -43,6 +51,11 @@ impl Plan {
         if rand::random_bool(0.7) {
             faults.extend(some_of(&Fault::DESTRUCTIVE));
         }
+        let appendfsync = one_of(&[None, None, None, Some("always"), Some("always"), Some("everysec")]);
+        if appendfsync.is_some() {
+            faults.extend(some_of(&[Fault::PowerLoss, Fault::PowerLosses, Fault::Blackout]));
+            requests.push(Request::Ledger);
+        }
         if has_database {
             faults.extend(some_of(&Fault::OF_DATABASE));
             requests.extend([Request::Row; 2].into_iter().chain(some_of(&Request::OF_ROWS)));
@@ -53,6 +66,10 @@ impl Plan {
             min_acks,
             is_together: rand::random(),
             saves: rand::random_bool(0.25),
+            appendfsync,
+            compacts: rand::random(),
+            tears_writes: rand::random(),
+            has_spares: false,
             gives_up_copies: false,
             replica_reads: one_of(&["auto", "always", "off"]),
             has_database,
@@ -78,9 +95,11 @@ impl Plan {
         let seeds = String::from_iter(NAMES[..*nodes].iter().map(|name| format!("--join {name}:8001 ")));
         format!(
             "{seeds}--bootstrap-expect {nodes} --copies {copies} --min-acks {min_acks} --replica-reads {replica_reads} \
-             --placement {} {} {}",
+             --placement {} {} {} {} {}",
             if self.is_together { "together" } else { "spread" },
             if self.saves { "--save 5s" } else { "" },
+            self.appendfsync.map(|fsync| format!("--appendonly yes --appendfsync {fsync}")).unwrap_or_default(),
+            if self.compacts { "--auto-aof-rewrite-min-size 16kb" } else { "" },
             if self.gives_up_copies { "--last-copy-wait 0s" } else { "" }
         )
     }

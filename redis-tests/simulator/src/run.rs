@@ -1,6 +1,7 @@
 //! One seed: the cluster forms, suffers faults under load, and must heal.
 
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::time::Duration;
 
 use forebay_platform::SimulatedMachine;
@@ -72,6 +73,8 @@ pub(crate) struct World {
     pub(crate) database: RefCell<Database>,
     pub(crate) promise: RefCell<Promise>,
     pub(crate) clock_jumped_at: Cell<Duration>,
+    /// The times of the faults in which an owner or its disk can fall behind.
+    pub(crate) failures: RefCell<Vec<Range<Duration>>>,
 }
 
 impl World {
@@ -128,9 +131,11 @@ fn simulate(plan: Plan, case: Case) {
     builder.rng_seed(rand::random()).tick_duration(TICK).simulation_duration(Duration::MAX);
     let mut sim = builder.max_message_latency(LATENCY).tcp_capacity(1024).build();
     sim.set_message_latency_curve(2.0);
-    let machines = NAMES[..=plan.nodes].iter().map(|name| Machine::new(name, add_kernel(&mut sim, name))).collect();
-    let (links, database, promise, clock_jumped_at) = Default::default();
-    let world: &World = Box::leak(Box::new(World { plan, machines, links, database, promise, clock_jumped_at }));
+    let names = if plan.has_spares { &NAMES[..] } else { &NAMES[..=plan.nodes] };
+    let machines = names.iter().map(|name| Machine::new(name, add_kernel(&mut sim, name))).collect();
+    let (links, database, promise, clock_jumped_at, failures) = Default::default();
+    let world: &World =
+        Box::leak(Box::new(World { plan, machines, links, database, promise, clock_jumped_at, failures }));
     if world.plan.has_database {
         sim.client(database::HOST, database::serve(world));
     }

@@ -1,6 +1,7 @@
 //! Scripts in place of random faults. A seed means another run after each change of the product, so
 //! each guard, and each bug that a seed has found, gets a scene. The checks are those of any run.
 
+mod disks;
 mod fences;
 mod owners;
 mod read_leases;
@@ -52,6 +53,16 @@ pub(crate) enum Scene {
     Journals,
     /// The announcement of a former feed leader arrives after that of the present one
     FormerLeader,
+    /// Three new nodes replace the three old ones, which stop at once
+    Replacement,
+    /// The owner is paused while no disk takes a write
+    FullDisks,
+    /// All nodes lose their power right after a write
+    Blackout,
+    /// The two nodes that have a write lose their power, and one of them returns
+    TwoPowerLosses,
+    /// All nodes lose their power while a replica has got only one slot of a transaction
+    TornLog,
     /// A cached row changes
     ChangedRow,
     /// A row changes while the reply to its load is under way
@@ -109,6 +120,12 @@ impl Scene {
         let keys = Plan { is_together: false, ..Plan::plain() };
         let rows = Plan { is_together: false, has_database: true, ..Plan::plain() };
         match self {
+            Scene::Replacement => Plan { has_spares: true, min_acks: 2, ..keys },
+            Scene::FullDisks => Plan { requests: vec![Request::Register], min_acks: 2, ..Plan::plain() },
+            Scene::Blackout | Scene::TwoPowerLosses => {
+                Plan { appendfsync: Some("always"), min_acks: 2, ..Plan::plain() }
+            }
+            Scene::TornLog => Plan { appendfsync: Some("no"), ..Plan::plain() },
             Scene::LateRead => Plan { copies: 1, ..plan },
             Scene::ClockStep | Scene::SlowReplica | Scene::Claim | Scene::FormerLeader => plan,
             Scene::Journals => Plan { gives_up_copies: true, ..plan },
@@ -151,6 +168,11 @@ impl Scene {
     pub(crate) async fn play(self, world: &'static World, clients: &'static Clients, faults: &mut Faults) {
         let stage = || Stage::new(world, clients);
         match self {
+            Scene::Replacement => disks::replacement(world).await,
+            Scene::FullDisks => disks::full_disks(world, faults).await,
+            Scene::Blackout => disks::blackout(world, clients, faults).await,
+            Scene::TwoPowerLosses => disks::two_power_losses(world, clients, faults).await,
+            Scene::TornLog => disks::torn_log(world, clients, faults).await,
             Scene::LateRead => late_read(world, faults).await,
             Scene::ClockStep => clock_step(world, faults).await,
             Scene::ClockLeap => clock_leap(world, clients, faults).await,

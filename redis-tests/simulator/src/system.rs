@@ -1,6 +1,6 @@
 //! The clocks and the random numbers of the simulation's thread.
 //!
-//! The binary defines its own `clock_gettime`, `getrandom` and `fsync`. They take the place of
+//! The binary defines its own `clock_gettime`, `getrandom`, `write` and `fsync`. They take the place of
 //! glibc's for all linked code, so libraries such as openraft and redb need no seam.
 
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
@@ -114,6 +114,27 @@ mod glibc {
             cores.write(1);
         }
         0
+    }
+
+    #[unsafe(no_mangle)]
+    unsafe extern "C" fn write(descriptor: c_int, bytes: *const libc::c_void, length: usize) -> isize {
+        // SAFETY: the arguments are the caller's.
+        unless_full(descriptor, || unsafe { syscall(libc::SYS_write, descriptor, bytes, length) })
+    }
+
+    #[unsafe(no_mangle)]
+    unsafe extern "C" fn pwrite64(descriptor: c_int, bytes: *const libc::c_void, length: usize, at: i64) -> isize {
+        // SAFETY: the arguments are the caller's.
+        unless_full(descriptor, || unsafe { syscall(libc::SYS_pwrite64, descriptor, bytes, length, at) })
+    }
+
+    fn unless_full(descriptor: c_int, write: impl FnOnce() -> libc::c_long) -> isize {
+        if descriptor <= libc::STDERR_FILENO || !crate::disk::IS_FULL.get() {
+            return write() as isize;
+        }
+        // SAFETY: the pointer is that of this thread's `errno`.
+        unsafe { libc::__errno_location().write(libc::ENOSPC) };
+        -1
     }
 
     #[unsafe(no_mangle)]

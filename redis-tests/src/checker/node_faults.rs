@@ -29,6 +29,7 @@ const LOSSY: LinkConditions = LinkConditions {
     lost_per_million: 200_000,
     pause: Duration::from_millis(100),
     is_cut: false,
+    bytes_per_second: None,
 };
 
 /// Links on which each replica gets a change at another time, and often later than a client's read.
@@ -38,6 +39,7 @@ pub(super) const UNEVEN: LinkConditions = LinkConditions {
     lost_per_million: 10_000,
     pause: Duration::from_millis(30),
     is_cut: false,
+    bytes_per_second: None,
 };
 
 /// How long one node is cut off from the others. This is longer than a lease, and longer than the

@@ -39,6 +39,8 @@ pub struct LinkConditions {
     /// True if the links are cut. Bytes that are sent or should arrive during a cut are lost, and
     /// their connection is closed when the cut ends.
     pub is_cut: bool,
+    /// The bandwidth of each connection in each direction.
+    pub bytes_per_second: Option<u32>,
 }
 
 /// The proxies in front of one node's ports; they stop on drop.
@@ -149,6 +151,10 @@ impl Shared {
             if chunks.send((last, buffer[..length].to_vec())).is_err() {
                 return;
             }
+            let bandwidth = self.conditions.lock().expect("no thread panics while it holds the lock").bytes_per_second;
+            if let Some(bandwidth) = bandwidth {
+                thread::sleep(Duration::from_secs(length as u64) / bandwidth);
+            }
         }
     }
 
@@ -229,7 +235,14 @@ mod tests {
         let mut connection = Connection::open(SocketAddr::from((outside, PORTS.resp))).expect("the proxy accepts");
         let large = "x".repeat(1 << 20);
         let delay = Duration::from_millis(30);
-        proxy.set(LinkConditions { delay, jitter: delay, lost_per_million: 100_000, pause: delay, is_cut: false });
+        proxy.set(LinkConditions {
+            delay,
+            jitter: delay,
+            lost_per_million: 100_000,
+            pause: delay,
+            is_cut: false,
+            bytes_per_second: None,
+        });
         let began = Instant::now();
         let echoed = connection.call(&["SET", &large]).expect("the request comes back");
         assert!(began.elapsed() >= delay * 2, "a direction had no delay");

@@ -94,6 +94,11 @@ impl NodeProcess {
         self.command.env(name, value);
     }
 
+    /// Gives the process the faults of this disk, from its next start on.
+    pub fn use_disk(&mut self, disk: &crate::faulty_disk::FaultyDisk) {
+        self.command.envs(disk.environment());
+    }
+
     /// Lets the process see a time that differs by `offset`, such as `+1h`, from its next start on.
     /// Only the time of day is shifted, not the clock that measures intervals.
     pub fn shift_clock(&mut self, offset: &str) {

@@ -1,5 +1,6 @@
 //! Nodes die, hang, join, leave and lose their links or disks.
 
+mod append_only;
 mod kills;
 mod last_copies;
 mod libraries;
@@ -11,3 +12,4 @@ mod read_leases;
 mod replicas;
 mod slow_nodes;
 mod snapshots;
+mod stops;

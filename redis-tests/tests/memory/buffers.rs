@@ -51,6 +51,30 @@ fn open_connections_do_not_keep_the_memory_of_large_values() {
     assert!(has_returned, "buffers keep memory: {growth:?}");
 }
 
+#[test]
+fn a_node_holds_and_shows_few_forwarded_replies_of_clients_that_do_not_read() {
+    let cluster = Cluster::start(ClusterOptions::with("--copies 1 --maxmemory 256mb"));
+    let (node, request) = (&cluster.nodes[cluster.others(cluster.owner_of("key"))[0]], encode(&["GET", "key"]));
+    let mut operator = node.connect();
+    assert_eq!(operator.command("SETRANGE key 999999 x"), Reply::Integer(1_000_000));
+    let before = operator.figure("memory", "used_memory");
+    let mut clients = [(); 6].map(|()| node.connect());
+    clients.iter_mut().for_each(|client| client.send(&request.repeat(100)).expect("the requests are sent"));
+    let mut unsent = Vec::new();
+    assert!(eventually(TIMEOUT, || {
+        let list = operator.command("CLIENT LIST").words();
+        let sizes = list.split_whitespace().filter_map(|field| field.strip_prefix("obl=")?.parse::<u64>().ok());
+        unsent = sizes.filter(|size| *size > 0).collect();
+        unsent.len() == clients.len()
+    }));
+    let held = operator.figure("memory", "used_memory").saturating_sub(before);
+    println!("the node holds {held} bytes, and CLIENT LIST shows {unsent:?}");
+    assert!(held < 6 * 3_000_000, "{held}");
+    for client in &mut clients {
+        assert!((0..100).all(|_| client.read_raw().expect("a reply").len() > 1_000_000));
+    }
+}
+
 fn used_memory(clients: &mut [Connection]) -> Vec<i64> {
     clients.iter_mut().map(|client| client.figure("memory", "used_memory") as i64).collect()
 }

@@ -63,6 +63,28 @@ fn assert_no_eviction(cluster: &Cluster) {
 }
 
 #[test]
+fn a_huge_value_in_a_changed_row_evicts_no_session() {
+    let database = Database::start("CREATE TABLE items (body text, id int PRIMARY KEY, name text)");
+    let groups = "[[group]]\nname = 'item'\nkey = 'item:{id}'\nload = 'SELECT name FROM items WHERE id = $1'\n\
+                  as = 'string'\ninvalidated_by = ['items(id)']\n";
+    database.sql("INSERT INTO items VALUES ('', 1, 'old'), ('', 2, 'other')");
+    let cluster = Cluster::start(options(1, 64, "").in_front_of(&database.url(), groups));
+    let mut client = cluster.nodes[0].connect();
+    add_sessions(&mut client, 25_000);
+    client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
+    assert_eq!(client.command("MGET item:1 item:2").words(), "old other");
+    database.sql(&format!(
+        "UPDATE items SET name = 'new', body = repeat('x', {}) WHERE id = 1",
+        60_000_000 * memory_scale()
+    ));
+    client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
+    database.reset_statistics();
+    assert_eq!(client.command("MGET item:1 item:2").words(), "new other");
+    assert_eq!(database.loaded_rows("FROM items"), 1, "the other key has stayed");
+    assert_no_eviction(&cluster);
+}
+
+#[test]
 fn changes_loads_and_scripts_evict_no_session() {
     let (database, scale) = (Database::start("CREATE TABLE items (id int PRIMARY KEY)"), memory_scale());
     let groups = "[[group]]\nname = 'item'\nkey = 'item:{id}'\nload = 'SELECT id FROM items WHERE id = $1'\n\
@@ -110,6 +132,26 @@ fn the_index_tracked_keys_and_pending_writes_together_evict_no_session() {
         client.figure("memory", "used_memory_peak"),
         client.figure("stats", "evicted_keys")
     );
+    let found = client.run_all((0..1000 * scale).map(|number| format!("EXISTS session:{number}")));
+    assert_eq!(found.iter().filter(|found| **found == Reply::Integer(1)).count(), 1000 * scale);
+}
+
+#[test]
+fn the_index_and_tracked_keys_count_the_bytes_of_long_names() {
+    let database = Database::start("CREATE TABLE items (id int PRIMARY KEY, name text)");
+    let groups = "[[group]]\nname = 'page'\nkey = 'page:{id}:{text}'\nas = 'string'\ninvalidated_by = 'auto'\n\
+                  load = 'SELECT count(*) + length($2::text) FROM items WHERE id = $1'\n";
+    let cluster = Cluster::start(options(1, 64, "").in_front_of(&database.url(), groups));
+    let (_cap, mut client, scale) = (cap(&cluster.nodes[0]), cluster.nodes[0].connect(), memory_scale());
+    add_sessions(&mut client, 1000);
+    client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
+    let (before, long) = (client.figure("memory", "used_memory"), "x".repeat(1000));
+    assert_eq!(client.command("CLIENT TRACKING ON"), Reply::ok());
+    client.run_all((0..20_000 * scale).map(|id| format!("GET absent:{id}:{long}")));
+    let (tracked, budget) = (client.figure("memory", "used_memory").saturating_sub(before), (4 << 20) * scale as u64);
+    assert!(tracked < budget + (1 << 20), "tracked keys take {tracked} bytes");
+    client.run_all((0..30_000 * scale).map(|id| format!("GET page:{id}:{long}")));
+    assert!((1..16_000 * scale as u64).contains(&client.figure("forebay", "keys_indexed_by_part")));
     let found = client.run_all((0..1000 * scale).map(|number| format!("EXISTS session:{number}")));
     assert_eq!(found.iter().filter(|found| **found == Reply::Integer(1)).count(), 1000 * scale);
 }

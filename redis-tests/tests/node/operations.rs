@@ -1,5 +1,6 @@
 //! The command line, the start, error messages, signals, task metadata and damaged files.
 
+mod append_only;
 mod command_line;
 mod console;
 mod damaged_disks;

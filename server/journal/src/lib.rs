@@ -8,6 +8,8 @@
 //!
 //! A start reads all intact lines ([`reading`]), and compares the file's length with its watermark.
 //! It reports what is missing, and keeps damaged bytes aside before the file changes ([`damage`]).
+//!
+//! The files of the append-only log ([`segments`]) use the same watermark, and keep damage aside, too.
 
 #![forbid(unsafe_code)]
 
@@ -19,6 +21,7 @@ mod line;
 mod pages;
 mod reading;
 pub mod record;
+pub mod segments;
 pub mod sources;
 
 use std::collections::HashMap;
@@ -99,7 +102,7 @@ impl Journal {
         if forebay_platform::is_simulated() {
             forebay_platform::simulate_writer(inbox, MAX_TOGETHER, move |messages| {
                 write_together(&path, &mut pages, messages, &mut false);
-                ControlFlow::Continue(())
+                ControlFlow::Continue(None)
             });
             return Ok(Journal { messages, thread: Mutex::new(None), was_damaged });
         }

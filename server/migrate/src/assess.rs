@@ -13,9 +13,8 @@ use super::source::Shards;
 use super::{CommandLookup, Outcome};
 
 /// Commands that replicas, operators and ElastiCache itself send. Applications do not depend on them.
-const OF_OPERATORS: [&str; 12] = [
+const OF_OPERATORS: [&str; 11] = [
     "asking",
-    "bgrewriteaof",
     "cluster",
     "failover",
     "module",
@@ -31,6 +30,9 @@ const OF_OPERATORS: [&str; 12] = [
 /// Parameters that change what applications see, with the default that Forebay shares with Redis.
 const PARAMETERS: [(&str, &str); 4] =
     [("notify-keyspace-events", ""), ("databases", "16"), ("timeout", "0"), ("proto-max-bulk-len", "536870912")];
+
+/// The parameters that say whether keys survive a restart.
+const PERSISTENCE: [&str; 3] = ["appendonly", "appendfsync", "save"];
 
 const PRESET: &str = "--preset single-server: it includes --placement together";
 
@@ -87,7 +89,7 @@ impl Survey {
             survey.modules.extend(info.with_prefix("module").filter_map(name));
             survey.infos.push(info);
         }
-        for (name, _) in PARAMETERS {
+        for name in PARAMETERS.map(|(name, _)| name).into_iter().chain(PERSISTENCE) {
             if let Some(value) = shards[0].parameter(name)? {
                 survey.parameters.get_or_insert_default().insert(name, value);
             }
@@ -120,6 +122,7 @@ impl Survey {
     fn settings(&self) -> Vec<String> {
         let mut settings = vec![self.placement()];
         settings.extend(self.policy());
+        settings.extend(self.persistence());
         if let bytes @ 1.. = self.sum("used_memory") {
             let mib = BASE_MIB + (bytes >> 20) * (100 + HEADROOM_PERCENT) / 100;
             settings.push(format!(
@@ -158,6 +161,20 @@ impl Survey {
              choose --preset single-server"
                 .to_owned()
         }
+    }
+
+    fn persistence(&self) -> Vec<String> {
+        let Some(parameters) = &self.parameters else {
+            return vec!["--appendonly yes: otherwise the imported keys end when all nodes stop".to_owned()];
+        };
+        let value = |name| parameters.get(name).map(String::as_str).unwrap_or_default();
+        let log =
+            (value("appendonly") == "yes").then(|| format!("--appendonly yes --appendfsync {}", value("appendfsync")));
+        let saves = (!value("save").is_empty()).then(|| format!("--save '{}'", value("save")));
+        log.into_iter()
+            .chain(saves)
+            .map(|flags| format!("{flags}: as on this server, so that keys survive a restart"))
+            .collect()
     }
 
     fn policy(&self) -> Option<String> {

@@ -137,6 +137,7 @@ pub struct Config {
     pub grace: Duration,
     /// The interval of snapshots.
     pub save: Option<Duration>,
+    pub appendonly: bool,
     pub restore_wait: Duration,
     pub log: LogConfig,
     /// Warnings about variables that have no effect.
@@ -254,6 +255,7 @@ impl Config {
             node,
             listeners,
             port_offset: reader.port_offset(),
+            appendonly: reader.appendonly(role.member().is_some()),
             identity,
             role,
             peer_tls,

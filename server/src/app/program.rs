@@ -183,6 +183,8 @@ async fn serve(config: &Config, background: &Handle) -> Result<ExitCode, StartEr
             reason = expelled(&node) => {
                 let problem = if node.is_frontend() { "this frontend cannot follow" } else { "this node cannot be a member of" };
                 error!("{problem} its cluster: {reason}");
+                // The workers must end before the runtime that drives their timers.
+                let _late = tokio::time::timeout(RUNTIME_END, app.crash()).await;
                 return Ok(ExitCode::FAILURE);
             }
             survivor = Survivor::when_requested(&node) => {
@@ -200,8 +202,8 @@ async fn serve(config: &Config, background: &Handle) -> Result<ExitCode, StartEr
         let signal = signals.next_urgent().await;
         info!(signal, "received another signal, closing all connections at once");
     };
-    let is_saved = app.drain(config.grace, hurry.boxed()).await;
-    Ok(if is_saved { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let keeps_keys = app.drain(config.grace, hurry.boxed()).await;
+    Ok(if keeps_keys { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Logs the summary of the start, and then the advice about the tables. Never returns.

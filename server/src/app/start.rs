@@ -10,6 +10,7 @@ pub mod drain;
 pub mod error;
 pub(crate) mod frontend;
 pub(crate) mod join;
+mod leave;
 pub mod listeners;
 pub mod logging;
 pub mod node_address;

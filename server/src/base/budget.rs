@@ -28,6 +28,9 @@ pub const PENDING_WRITES: Budget = Budget(16);
 /// Each queue of changes or messages, and the table of tracked keys.
 pub const QUEUE: Budget = Budget(16);
 
+/// The replies to one pipeline that another node has forwarded.
+pub const FORWARDED_REPLIES: Budget = Budget(256);
+
 /// The texts of learned queries, and those of their candidates. A node holds a learned text a dozen times.
 pub const QUERIES: Budget = Budget(256);
 

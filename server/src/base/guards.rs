@@ -77,11 +77,15 @@ pub enum Guard {
     Functions,
     /// A node stops relying on a feed that is too far behind.
     Horizon,
+    /// Replies wait for the syncs that `appendfsync` promises, and a new replica counts after its own.
+    Syncs,
+    /// With the placement `together`, a replica's log counts only where it has all slots.
+    CommitPoints,
 }
 
 impl Guard {
     /// All guards.
-    pub const ALL: [Guard; 29] = [
+    pub const ALL: [Guard; 31] = [
         Guard::Drop,
         Guard::Changes,
         Guard::Floor,
@@ -111,6 +115,8 @@ impl Guard {
         Guard::Filters,
         Guard::Functions,
         Guard::Horizon,
+        Guard::Syncs,
+        Guard::CommitPoints,
     ];
 
     /// The guard's name in `DEBUG GUARD`.
@@ -145,6 +151,8 @@ impl Guard {
             Guard::Filters => "filters",
             Guard::Functions => "functions",
             Guard::Horizon => "horizon",
+            Guard::Syncs => "syncs",
+            Guard::CommitPoints => "commit-points",
         }
     }
 

@@ -283,6 +283,12 @@ pub(crate) fn ticket_of(args: Args<'_>) -> Option<(Ticket, usize)> {
     Some((ticket, if is_move { 1 } else { keys }))
 }
 
+/// True if the request of a waiting client is an attempt, and not the end of its wait.
+pub(crate) fn may_take(args: Args<'_>) -> bool {
+    let phase = || args.get(3 + usize::try_from(args.get(1).and_then(parse_integer)?).ok()?);
+    phase() != Some(Phase::End.name())
+}
+
 /// Makes one attempt. If there is no element for this request, ends with
 /// [`CommandError::NoElement`], and the engine lets the request wait.
 fn take(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {

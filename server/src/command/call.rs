@@ -101,6 +101,8 @@ pub enum Errand {
     /// Wait for replicas, then reply with the number of them that hold the connection's writes
     /// (`WAIT`).
     Replicas(ReplicaWait),
+    /// Wait until append-only logs have the session's writes, and reply with their numbers.
+    Logs(ReplicaWait),
     /// Reply OK when the database's commits have taken effect, or fail after this time
     /// (`FOREBAY.SYNC`).
     Sync(Duration),
@@ -149,12 +151,14 @@ pub enum UsersEdit {
 /// The longest `WAIT` or `FOREBAY.SYNC`, even without a timeout.
 const LONGEST_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The conditions that end a `WAIT`.
+/// The conditions that end a `WAIT` or `WAITAOF`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaWait {
     /// The number of replicas, without the owner.
     pub wanted: usize,
     pub limit: Duration,
+    /// For `WAITAOF`: true if the owner's disk must have the writes.
+    pub needs_local: bool,
 }
 
 impl<'c> Call<'c> {

@@ -132,6 +132,8 @@ pub(crate) struct Unacknowledged {
     pub(crate) suspensions: Suspensions,
     /// True if all replicas must hold the data, regardless of `--min-acks`.
     pub(crate) by_all: bool,
+    /// The append-only log must be on disk.
+    pub(crate) disks: bool,
     /// Other processes must have the session's published messages.
     pub(crate) messages: bool,
     /// Other nodes must know the session's subscriptions.
@@ -140,13 +142,14 @@ pub(crate) struct Unacknowledged {
 
 impl Unacknowledged {
     pub(crate) fn is_empty(&self) -> bool {
-        self.recorded.is_empty() && self.suspensions.is_empty() && !self.messages && !self.subscriptions
+        self.recorded.is_empty() && self.suspensions.is_empty() && !self.messages && !self.subscriptions && !self.disks
     }
 
     fn absorb(&mut self, later: Unacknowledged) {
         self.recorded.absorb(&later.recorded);
         self.suspensions.absorb(&later.suspensions);
         self.by_all |= later.by_all;
+        self.disks |= later.disks;
         self.messages |= later.messages;
         self.subscriptions |= later.subscriptions;
     }
@@ -318,7 +321,13 @@ impl Session {
         if member.min_acks > 1 || by_all {
             replicated.unacknowledged.recorded.absorb(recorded);
         }
+        replicated.unacknowledged.disks |= recorded.awaits_disk;
         member.replication.remember(&mut replicated.written, recorded);
+    }
+
+    /// Makes the next replies wait until the append-only log is on disk.
+    pub(crate) fn await_disks(&mut self) {
+        self.replicated.get_or_insert_default().unacknowledged.disks = true;
     }
 
     /// Notes that another node has written for the session.

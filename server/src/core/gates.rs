@@ -13,6 +13,8 @@ use crate::base::clock::Clock;
 pub struct Gates {
     /// True once the process has begun to shut down.
     draining: AtomicBool,
+    /// True while the node reads its snapshot and its log.
+    pub is_restoring: AtomicBool,
     shutdown: Notify,
     pause: Pause,
 }

@@ -17,6 +17,7 @@ use forebay_store::UnixMillis;
 use parking_lot::Mutex;
 
 use super::output_limits::OutputLimits;
+use crate::replication::aof::LogSettings;
 use crate::replication::read_leases::ReplicaReads;
 
 /// Run-time settings. Sizes are bytes.
@@ -37,6 +38,7 @@ pub struct Settings {
     pub grants_all_channels: AtomicBool,
     /// `stop-writes-on-bgsave-error`.
     pub stops_writes_if_unsaved: AtomicBool,
+    pub log: Arc<LogSettings>,
     /// Connections are closed after this many seconds without a request. 0 for never.
     pub timeout: AtomicU64,
     /// Seconds between TCP keep-alive probes; 0 for none.
@@ -196,6 +198,7 @@ impl Default for Settings {
             acllog_max_len: AtomicUsize::new(defaults::DENIAL_ENTRIES),
             grants_all_channels: AtomicBool::new(false),
             stops_writes_if_unsaved: AtomicBool::new(false),
+            log: Arc::default(),
             timeout: AtomicU64::new(0),
             tcp_keepalive: AtomicU64::new(defaults::TCP_KEEPALIVE_SECONDS),
             proto_max_bulk_len: AtomicUsize::new(defaults::BULK),

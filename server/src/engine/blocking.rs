@@ -74,13 +74,13 @@ async fn stops_waiting(client: &Client, deadline: Option<Instant>) -> Ended {
 }
 
 impl Engine {
-    /// Runs a command that may wait for an element.
+    /// Runs a command that may wait for an element. False if the wait has ended without one.
     pub(super) async fn finish_blocking(
         &self,
         session: &mut Session,
         args: Args<'_>,
         reply: &mut Reply,
-    ) -> Result<(), CommandError> {
+    ) -> Result<bool, CommandError> {
         let command = self.resolved(args);
         let spec = command.spec;
         let mut request = match spec.waits {
@@ -112,12 +112,13 @@ impl Engine {
         };
         client.await_element(false);
         client.blocked.store(false, Relaxed);
+        let has_element = matches!(taken, Ok(Some(_)));
         match taken? {
             Some(content) => forward::conclude(reply, content),
             None if matches!(client.ordered(), Order::Kill) => {}
             None => reply.null_array(),
         }
-        Ok(())
+        Ok(has_element)
     }
 
     /// Call this before the request is screened, so that a later change of the users is noticed.

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | requests that wait for an element | a wake-up |
 //! | replicas | one record with all changes, which also suspends their reads |
+//! | the append-only log | the same record |
 //! | subscribers | the keyspace events, and the messages of a script |
 //! | the session | the acknowledgements and suspensions that its reply must wait for |
 //!
@@ -76,7 +77,7 @@ impl Engine {
         let Some(member) = self.node.member() else { return };
         let by_all = request.command.spec.flags.contains(Flags::ON_ALL_REPLICAS);
         let recorded = member.replication.record(keyspace, changes);
-        if !recorded.is_empty() {
+        if recorded.is_awaited() {
             session.wrote_here(member, &recorded, by_all);
         }
         for KeyChange { key, .. } in &*changes {

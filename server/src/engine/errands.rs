@@ -43,13 +43,16 @@ impl Engine {
                 reply.integer(self.count_replicas(session, args, goal).await as i64);
                 Ok(())
             }
+            Errand::Logs(goal) => Box::pin(self.count_logs(session, args, goal, reply)).await,
             Errand::Element => {
                 // An element may announce a commit, which the next request of the pipeline reads.
                 session.commits.forget();
                 let done = Box::pin(self.finish_blocking(session, args, reply)).await;
                 // The time of waiting does not count.
                 clock = self.node.clock.instant();
-                done
+                // The requests behind a wait that the client has given up do not run.
+                closes = done == Ok(false) && session.client.has_left.load(Relaxed);
+                done.map(drop)
             }
             Errand::Save => {
                 let saved = Box::pin(self.node.snapshots.save()).await.map(|()| reply.ok());

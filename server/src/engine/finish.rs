@@ -17,6 +17,7 @@ use crate::base::error::CommandError;
 use crate::cache::freshness::fill;
 use crate::cache::freshness::fill::LoadResult;
 use crate::command::acl::screen;
+use crate::command::blocking;
 use crate::command::call::Errand;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
@@ -120,8 +121,11 @@ impl Engine {
                 }
                 Wait::Gate => {
                     session.client.blocked.store(true, Relaxed);
-                    Box::pin(gates::wait(&self.node, session, self.resolved(args))).await;
+                    let may_run = Box::pin(gates::wait(&self.node, session, self.resolved(args), args)).await;
                     session.client.blocked.store(false, Relaxed);
+                    if !may_run {
+                        return Step::Close;
+                    }
                     session.now = self.node.clock.unix_millis();
                     self.begin(session, args, reply)
                 }
@@ -168,6 +172,11 @@ impl Engine {
                 let is_settled = self.wait_for_epoch(epoch, patience).await;
                 session.now = self.node.clock.unix_millis();
                 match (is_settled, session.entry_port) {
+                    // The attempt has taken nothing yet, and no client would get its element.
+                    _ if session.client.has_left_its_wait() && blocking::may_take(args) => {
+                        reply.error(CommandError::NoElement.line());
+                        Step::Done
+                    }
                     // The client's own process screens the read again, and asks the owner.
                     (true, _) if session.caller.is_relayed => Step::Misplaced { epoch: 0 },
                     (true, _) => self.run_again(session, args, reply, load_results),

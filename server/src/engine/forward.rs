@@ -15,6 +15,7 @@ use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Key;
 
 use super::unsure;
+use crate::base::budget;
 use crate::base::error::CommandError;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
@@ -59,9 +60,9 @@ const NOT_COPIED: usize = 64 << 10;
 /// The largest reply that is forwarded, in bytes.
 const MAX_REPLY: usize = 1 << 30;
 
-/// When the replies to a bundle take more bytes than this, its remaining requests are not run. So
-/// there is always room for one more reply of the largest size.
-const STOP_AFTER: usize = 64 << 20;
+/// When the replies to a bundle take more bytes than this or than their budget, its remaining requests
+/// are not run. The client's node holds these replies for as long as its client does not read.
+const STOP_AFTER: usize = 4 << 20;
 
 // The rest of the message is small: a note for each request that was not run.
 const _: () = assert!(STOP_AFTER + MAX_REPLY + (32 << 20) <= MAX_CALL);
@@ -280,7 +281,7 @@ impl PackedAnswers {
 
     /// True if the answers take so many bytes that the rest of the bundle must not run.
     pub(super) fn is_enough(&self) -> bool {
-        self.set_aside + self.packed.len() > STOP_AFTER
+        self.set_aside + self.packed.len() > budget::FORWARDED_REPLIES.up_to(STOP_AFTER)
     }
 
     /// Adds a note that the other node must send the request again when its topology has reached

@@ -2,6 +2,7 @@
 //! authentication, long scripts, memory, pause.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
 use std::time::Duration;
 
 use forebay_resp::Args;
@@ -76,8 +77,11 @@ pub(super) fn refusal_in_cluster(session: &Session, command: &Command, args: Arg
     command.spec.refused_in_cluster?(args).map(CommandError::text)
 }
 
-/// Waits until a request may run that [`pass`] has held back.
-pub(super) async fn wait(node: &Node, session: &mut Session, command: &Command) {
+/// Waits until a request may run that [`pass`] has held back. False if it must not run, because its
+/// client has left. As in Redis, that holds for a paused request. It also holds for one that would take
+/// an element, which no client would get.
+pub(super) async fn wait(node: &Node, session: &mut Session, command: &Command, args: Args<'_>) -> bool {
+    let has_left = || !session.caller.is_part && session.client.has_left.load(Relaxed);
     // The other parts of a request may have passed the gates.
     session.client.awaits_script.store(!session.caller.is_part, Relaxed);
     while stall::is_on() && !is_refused_as_busy(command) {
@@ -85,8 +89,15 @@ pub(super) async fn wait(node: &Node, session: &mut Session, command: &Command) 
     }
     session.client.awaits_script.store(false, Relaxed);
     if !stall::is_on() && node.gates.holds(writes(command.spec.flags), node.clock.unix_millis()) {
-        node.gates.unpaused(&node.clock).await;
+        // The connection polls its request when the client leaves, so this needs no waker.
+        let left = std::future::poll_fn(|_| if has_left() { Poll::Ready(()) } else { Poll::Pending });
+        tokio::select! {
+            biased;
+            () = left => return false,
+            () = node.gates.unpaused(&node.clock) => {}
+        }
     }
+    !(has_left() && command.spec.is_waiting(args))
 }
 
 /// Refuses commands that a connection may not call before it has authenticated, or while it is

@@ -3,6 +3,7 @@
 use super::{ACKNOWLEDGE, Engine, unsure};
 use crate::base::guards::Guard;
 use crate::command::session::{Session, Unacknowledged};
+use crate::replication::aof::Fsync;
 
 /// The reason why the replies of requests that have run must not be sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -12,11 +13,17 @@ pub enum Withheld {
     Subscription,
     /// A reply came from this node's slots, and another node may own them by now.
     NoLease,
+    /// Too few disks have the append-only log.
+    NotSynced,
 }
 
 impl Withheld {
     pub fn error(self) -> &'static str {
-        if self == Withheld::NoLease { unsure::NO_LEASE } else { unsure::TOO_FEW_REPLICAS }
+        match self {
+            Withheld::TooFewReplicas | Withheld::Subscription => unsure::TOO_FEW_REPLICAS,
+            Withheld::NoLease => unsure::NO_LEASE,
+            Withheld::NotSynced => unsure::NOT_SYNCED,
+        }
     }
 }
 
@@ -24,12 +31,37 @@ impl Engine {
     /// Waits for the acknowledgements that the session's replies need, and then checks the lease.
     pub(crate) async fn release(&self, session: &mut Session) -> Result<(), Withheld> {
         let held = match session.take_unacknowledged() {
-            Some(conditions) if self.acknowledged(&conditions).await => Ok(()),
-            Some(conditions) if conditions.subscriptions => return Err(Withheld::Subscription),
-            Some(_) => Err(Withheld::TooFewReplicas),
+            Some(conditions) => match self.fulfilled(&conditions).await {
+                Err(_) if conditions.subscriptions => return Err(Withheld::Subscription),
+                held => held,
+            },
             None => Ok(()),
         };
         self.check_lease(session).and(held)
+    }
+
+    async fn fulfilled(&self, conditions: &Unacknowledged) -> Result<(), Withheld> {
+        let (is_synced, is_held) = match conditions.disks {
+            true => Box::pin(futures_util::future::join(self.synced(conditions), self.acknowledged(conditions))).await,
+            false => (true, self.acknowledged(conditions).await),
+        };
+        match (is_held, is_synced) {
+            (false, _) => Err(Withheld::TooFewReplicas),
+            (true, false) => Err(Withheld::NotSynced),
+            (true, true) => Ok(()),
+        }
+    }
+
+    /// Waits until this node's disk has the session's writes. With `appendfsync always`, also waits for the
+    /// disks of the replicas that `--min-acks` demands. False if that takes too long.
+    async fn synced(&self, conditions: &Unacknowledged) -> bool {
+        let member = self.node.member().filter(|_| self.node.guards.has(Guard::Syncs));
+        let Some((member, aof)) = member.and_then(|it| Some((it, it.replication.aof()?))) else { return true };
+        let needs_replicas = aof.settings.fsync.load() == Fsync::Always && member.replication.needed_replicas() > 0;
+        let at_replicas = async { !needs_replicas || member.replication.synced(&conditions.recorded).await };
+        let both = futures_util::future::join(aof.durable(aof.ticket()), at_replicas);
+        let limit = ACKNOWLEDGE.max(2 * member.settings.node_timeout);
+        tokio::time::timeout(limit, both).await.is_ok_and(|((), at_replicas)| at_replicas)
     }
 
     /// As [`Self::release`], but `None` if that would wait. So a hit needs no future.

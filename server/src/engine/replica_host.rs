@@ -8,6 +8,7 @@ use forebay_resp::{Args, Reply};
 use forebay_store::{Garbage, KEPT, Key, Keyspace, SlotCursor, Store, UnixMillis};
 use tracing::debug;
 
+use super::Engine;
 use crate::base::memory;
 use crate::command::call::KeyedRequest;
 use crate::command::call::spec::Run;
@@ -31,6 +32,13 @@ impl ReplicationHost {
     pub fn new(node: Node) -> ReplicationHost {
         let client = Arc::new(Client::of_peers(node.clock.unix_millis()));
         ReplicationHost { node, client }
+    }
+}
+
+impl Engine {
+    /// The host with which a restore repeats the commands of the append-only log.
+    pub(crate) fn host(&self) -> Arc<dyn Host> {
+        Arc::new(ReplicationHost::new(self.node.clone()))
     }
 }
 

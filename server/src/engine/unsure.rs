@@ -20,6 +20,10 @@ pub const PARTLY_DONE: &str = "UNSURE some of the keys have no owner that can be
 pub const TOO_FEW_REPLICAS: &str = "UNSURE too few replicas have confirmed the data in time: it may be lost with this node, whether the command wrote or read it";
 
 /// The command has run, but the reply must not be sent.
+pub const NOT_SYNCED: &str =
+    "UNSURE the append-only log was not synced in time: the command was carried out, but a crash may undo it";
+
+/// The command has run, but the reply must not be sent.
 pub const NO_LEASE: &str = "UNSURE this node has lost contact with its cluster: a write may be lost, and a value that was read may be outdated";
 
 /// The error of a write that has run in part. `instead` replaces an error that says that nothing

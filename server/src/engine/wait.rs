@@ -1,12 +1,15 @@
-//! WAIT: the number of replicas that hold a client's writes.
+//! WAIT and WAITAOF: the number of replicas, or of their logs, that hold a client's writes.
 
+use bytes::Bytes;
 use forebay_cluster::peer::PeerCall;
 use forebay_cluster::state::Incarnation;
-use forebay_resp::{Args, Protocol, take_number};
+use forebay_resp::{Args, Protocol, Reply, take_number};
+use futures_util::future::{OptionFuture, join};
 
 use super::everywhere::may_own;
 use super::forward::ForwardOutcome;
 use super::{Engine, forward};
+use crate::base::error::CommandError;
 use crate::command::call::ReplicaWait;
 use crate::command::session::{EntryPort, Session};
 
@@ -19,26 +22,63 @@ impl Engine {
     /// since it wrote for the session, or if an asked node does not answer, because writes may be
     /// lost. The session then forgets that node's writes, so the next WAIT counts only later ones.
     pub(super) async fn count_replicas(&self, session: &mut Session, args: Args<'_>, goal: ReplicaWait) -> usize {
+        let calls = self.ask_writers(session, args);
+        let mut fewest = self.count_own_replicas(session, goal, calls.is_empty()).await;
+        for (writer, call) in calls {
+            let held = answer_of(session, writer, call).await.and_then(|mut content| take_count(&mut content));
+            fewest = Some(fewest.unwrap_or(usize::MAX).min(held.unwrap_or_default()));
+        }
+        fewest.unwrap_or_default()
+    }
+
+    /// As [`Self::count_replicas`], for the append-only logs. Replies with 1 if the owners' disks have the
+    /// writes, and with the number of the replicas' disks. Each node waits for all of its writes so far.
+    pub(super) async fn count_logs(
+        &self,
+        session: &mut Session,
+        args: Args<'_>,
+        goal: ReplicaWait,
+        reply: &mut Reply,
+    ) -> Result<(), CommandError> {
+        let calls = self.ask_writers(session, args);
+        let mut counts = self.count_own_logs(session, goal, calls.is_empty()).await;
+        for (writer, call) in calls {
+            let mut content = answer_of(session, writer, call).await.unwrap_or_default();
+            forward::error_in(&content)?;
+            take_number(&mut content, b'*');
+            counts = counts.map(|fewest| fewest.min(take_count(&mut content).unwrap_or_default()));
+        }
+        reply.array(counts.len());
+        counts.into_iter().for_each(|count| reply.integer(if count == usize::MAX { 0 } else { count as i64 }));
+        Ok(())
+    }
+
+    /// The two numbers of WAITAOF for this node. `usize::MAX` stands for one that does not apply.
+    async fn count_own_logs(&self, session: &Session, goal: ReplicaWait, is_all: bool) -> [usize; 2] {
+        let Some((replication, aof)) = self.node.member().and_then(|it| Some((&it.replication, it.replication.aof()?)))
+        else {
+            return [usize::MAX; 2];
+        };
+        let written = session.replicated.as_ref().map(|replicated| replicated.written.clone()).unwrap_or_default();
+        let (ticket, sent, counts_replicas) = (aof.ticket(), replication.sent_records(), is_all || !written.is_empty());
+        let local = OptionFuture::from(goal.needs_local.then(|| aof.durable(ticket)));
+        let at_replicas = OptionFuture::from(counts_replicas.then(|| sent.synced(goal.wanted)));
+        let _in_time = tokio::time::timeout(goal.limit, join(local, at_replicas)).await;
+        // A slot that has moved since the write counts as having no replica.
+        let in_memory = if written.is_empty() { usize::MAX } else { replication.replicas_with(&written) };
+        [usize::from(aof.is_durable(ticket)), if counts_replicas { sent.on_disks().min(in_memory) } else { usize::MAX }]
+    }
+
+    /// Sends the request to the other nodes that have written for the session.
+    fn ask_writers(&self, session: &Session, args: Args<'_>) -> Vec<(Incarnation, Option<PeerCall>)> {
         let elsewhere = session.replicated.as_ref().map(|replicated| replicated.elsewhere.clone()).unwrap_or_default();
-        let calls = match (session.entry_port, &elsewhere[..]) {
+        match (session.entry_port, &elsewhere[..]) {
             (EntryPort::Open, []) if self.node.is_frontend() => self.ask_others(session, args),
             (EntryPort::Open, writers) => {
                 writers.iter().map(|writer| (*writer, self.ask_writer(session, args, *writer))).collect()
             }
             (EntryPort::Direct | EntryPort::Peer, _) => Vec::new(),
-        };
-        let mut fewest = self.count_own_replicas(session, goal, calls.is_empty()).await;
-        for (writer, call) in calls {
-            let held = match call {
-                Some(call) => count_elsewhere(call).await,
-                None => None,
-            };
-            if let (None, Some(replicated)) = (held, &mut session.replicated) {
-                replicated.elsewhere.retain(|known| *known != writer);
-            }
-            fewest = Some(fewest.unwrap_or(usize::MAX).min(held.unwrap_or_default()));
         }
-        fewest.unwrap_or_default()
     }
 
     /// The number of replicas that hold the writes that this node made for the session. If the
@@ -78,12 +118,16 @@ impl Engine {
     }
 }
 
-/// Another node's answer. `None` if it did not answer with a number.
-async fn count_elsewhere(call: PeerCall) -> Option<usize> {
-    match forward::take(&mut call.await.ok()?)? {
-        ForwardOutcome::Replied(mut content) => {
-            take_number(&mut content, b':').and_then(|held| usize::try_from(held).ok())
-        }
-        ForwardOutcome::Again { .. } | ForwardOutcome::Uncertain | ForwardOutcome::Refused(_) => None,
+/// Another node's reply. Without one, the session forgets that node's writes.
+async fn answer_of(session: &mut Session, writer: Incarnation, call: Option<PeerCall>) -> Option<Bytes> {
+    let answers = OptionFuture::from(call).await.and_then(Result::ok);
+    if let Some(ForwardOutcome::Replied(content)) = answers.and_then(|mut answers| forward::take(&mut answers)) {
+        return Some(content);
     }
+    session.replicated.as_mut()?.elsewhere.retain(|known| *known != writer);
+    None
+}
+
+fn take_count(content: &mut Bytes) -> Option<usize> {
+    take_number(content, b':').and_then(|count| usize::try_from(count).ok())
 }

@@ -5,8 +5,12 @@
 //! | [`head`] | Forebay's AUX fields in the RDB file |
 //! | [`save`] | writes the file from a snapshot of the store |
 //! | [`schedule`] | decides when to save |
-//! | [`load`] | reads slots from the file |
+//! | [`load`] | decides which slots come from the file |
+//! | `reader` | reads them |
 //! | `names` | chooses the loaded keys that a restart loads again |
+//! | `space` | watches the room on the disk |
+//!
+//! With `appendonly`, the [log](crate::replication::aof) continues the snapshot, and each save compacts it.
 //!
 //! A member saves each slot of which it has all data, as owner or replica, with the slot's position.
 //! It reads its file only for *lost* slots ([`crate::keyspace::snapshot::restore`]).
@@ -35,21 +39,24 @@
 mod head;
 pub mod load;
 mod names;
+mod reader;
 pub mod restore;
 pub mod save;
 pub mod schedule;
+mod space;
 pub mod warm;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use bytes::Bytes;
+use forebay_cluster::files::DiskSpace;
 use forebay_cluster::state::{ClusterId, Position};
-use forebay_origin::{Groups, WriteStrategy};
-use forebay_store::{Key, Keyspace, LentEntry, UnixMillis};
+use forebay_origin::{GroupConfig, Groups, KeyKind, Origin, WriteStrategy};
+use forebay_store::{KEPT, Key, Keyspace, LentEntry, UnixMillis};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -57,6 +64,7 @@ use crate::base::memory;
 use crate::cache::Cache;
 use crate::core::Core;
 use crate::redis::scripts::Scripts;
+use crate::replication::aof::{AppendOnlyLog, KindOfKey, LoggedKey};
 
 /// A save counts as stalled if it has written nothing for this long, because its disk may hang.
 const LONGEST_STEP_MS: i64 = 2_000;
@@ -74,6 +82,10 @@ pub struct Snapshots {
     scripts: Arc<Scripts>,
     /// `None` without a data directory.
     pub path: Option<PathBuf>,
+    /// `None` without a data directory.
+    log: Option<Arc<AppendOnlyLog>>,
+    /// The room on the data directory's disk, as it was measured last.
+    pub disk_space: Mutex<Option<DiskSpace>>,
     /// `--save`.
     pub interval: Option<Duration>,
     /// `--restore-wait`.
@@ -94,8 +106,6 @@ pub struct Snapshots {
     /// True once the shutdown has fixed the slots that it saves. The node then applies no further
     /// state of its cluster, because one that declares it down would empty them.
     is_final: AtomicBool,
-    /// True while the node reads its file.
-    is_loading: AtomicBool,
     pub loaded_keys: AtomicU64,
     pub expired_keys: AtomicU64,
     /// The number of files that this process has kept aside as damaged.
@@ -113,6 +123,16 @@ pub struct FileHead {
     pub positions: Vec<Position>,
     /// The libraries of functions, as the cluster stores them.
     pub libraries: String,
+    /// `None` if no append-only log continues the snapshot.
+    pub log: Option<LogStart>,
+}
+
+/// The place at which the append-only log continues a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogStart {
+    pub segment: u64,
+    /// The time by which the snapshot's entries were not expired.
+    pub saved_at: UnixMillis,
 }
 
 /// The results of the saves so far.
@@ -129,6 +149,7 @@ pub struct SaveStatus {
     pub took: Option<Duration>,
     pub saves: u64,
     pub failures: u64,
+    pub failures_in_a_row: u64,
     /// Why the last save has failed.
     pub error: Option<String>,
     /// The store's count of changes at the start of the last save.
@@ -147,10 +168,17 @@ impl Snapshots {
         core: Arc<Core>,
         cache: Arc<Cache>,
         scripts: Arc<Scripts>,
-        path: Option<PathBuf>,
-        interval: Option<Duration>,
+        directory: Option<&Path>,
+        (interval, appendonly): (Option<Duration>, bool),
         restore_wait: Duration,
     ) -> Self {
+        let log = directory.map(|directory| {
+            let (settings, kind_of) = (Arc::clone(&core.settings.log), kind_of_key(cache.origin.clone()));
+            Arc::new(AppendOnlyLog::new(directory.to_owned(), appendonly, settings, kind_of))
+        });
+        if let Some((member, log)) = core.member().zip(log.as_ref()).filter(|_| appendonly) {
+            member.replication.set_aof(Arc::clone(log));
+        }
         let now = core.identity.started_at;
         let status = SaveStatus {
             served: 0,
@@ -160,6 +188,7 @@ impl Snapshots {
             took: None,
             saves: 0,
             failures: 0,
+            failures_in_a_row: 0,
             error: None,
             changes: 0,
         };
@@ -167,7 +196,9 @@ impl Snapshots {
             core,
             cache,
             scripts,
-            path,
+            path: directory.map(|directory| directory.join(FILE)),
+            log,
+            disk_space: Mutex::default(),
             interval,
             restore_wait,
             file: Mutex::default(),
@@ -178,7 +209,6 @@ impl Snapshots {
             is_cancelled: AtomicBool::new(false),
             saves_at_the_end: AtomicBool::new(interval.is_some()),
             is_final: AtomicBool::new(false),
-            is_loading: AtomicBool::new(false),
             loaded_keys: AtomicU64::new(0),
             expired_keys: AtomicU64::new(0),
             damaged: AtomicU64::new(0),
@@ -219,12 +249,28 @@ impl Snapshots {
         self.is_final.load(Relaxed)
     }
 
+    /// The append-only log, if it is on.
+    #[inline]
+    pub fn active_log(&self) -> Option<&Arc<AppendOnlyLog>> {
+        self.log.as_ref().filter(|log| log.is_on)
+    }
+
+    /// True if this node's keys are on its disk after a shutdown.
+    pub fn outlast_the_process(&self) -> bool {
+        self.saves_at_the_end.load(Relaxed) || self.active_log().is_some()
+    }
+
+    /// True if the snapshot with this head, or its log, may have the slot.
+    fn may_have(&self, head: &FileHead, slot: u16) -> bool {
+        head.has(slot) || head.log.is_some() && self.log.as_ref().is_some_and(|log| log.may_have(slot))
+    }
+
     pub fn has_file(&self) -> bool {
         self.file.lock().is_some()
     }
 
     pub fn is_loading(&self) -> bool {
-        self.is_loading.load(Relaxed)
+        self.core.gates.is_restoring.load(Relaxed)
     }
 
     /// The files with damaged content that this node has kept aside.
@@ -235,16 +281,25 @@ impl Snapshots {
     /// Checks that a command may add data. Removals may always run, because they can be invalidations.
     ///
     /// # Errors
-    /// The reply, if `stop-writes-on-bgsave-error` is set and the saves of `--save` fail.
+    /// The reply, if the append-only log fails, or if `stop-writes-on-bgsave-error` is set and the saves
+    /// of `--save` fail.
     #[inline]
     pub fn check_last_save(&self) -> Result<(), String> {
-        if self.core.settings.stops_writes_if_unsaved.load(Relaxed) { self.refusal_of_writes() } else { Ok(()) }
+        let may_refuse = self.core.settings.stops_writes_if_unsaved.load(Relaxed)
+            || self.log.as_ref().is_some_and(|log| log.is_failing());
+        if may_refuse { self.refusal_of_writes() } else { Ok(()) }
     }
 
     #[cold]
     fn refusal_of_writes(&self) -> Result<(), String> {
-        let status = self.status.borrow();
-        let Some(reason) = status.error.as_ref().filter(|_| self.interval.is_some()) else { return Ok(()) };
+        // A node that only has replicas forwards its clients' writes to owners, whose logs may work.
+        if let Some(reason) =
+            self.active_log().filter(|_| !self.core.roles.serves_none()).and_then(|it| it.status().error)
+        {
+            return Err(format!("MISCONF Errors writing to the AOF file: {reason}"));
+        }
+        let (status, stops) = (self.status.borrow(), self.core.settings.stops_writes_if_unsaved.load(Relaxed));
+        let Some(reason) = status.error.as_ref().filter(|_| stops && self.interval.is_some()) else { return Ok(()) };
         Err(format!("MISCONF stop-writes-on-bgsave-error refuses writes until a snapshot is saved: {reason}"))
     }
 
@@ -295,5 +350,22 @@ pub const UNUSED: &str = "unused";
 /// it. The feed misses the changes in between, and the journal has the pending writes.
 pub fn belongs_to_the_database(snapshots: &Snapshots, groups: &Groups, db: u16, key: &[u8]) -> bool {
     let rules = (db == 0).then(|| snapshots.cache.groups.rules_of_row(groups, key)).flatten();
-    rules.is_some_and(|rules| rules.group.change_feed().is_some() || rules.group.write != WriteStrategy::None)
+    rules.is_some_and(|rules| follows_the_database(&rules.group))
+}
+
+fn follows_the_database(group: &GroupConfig) -> bool {
+    group.change_feed().is_some() || group.write != WriteStrategy::None
+}
+
+/// The log leaves out the same keys as a snapshot.
+fn kind_of_key(origin: Option<Arc<Origin>>) -> KindOfKey {
+    Box::new(move |db, key| match &origin {
+        _ if db == KEPT || forebay_origin::is_query_key(key) => LoggedKey::Never,
+        Some(origin) if db == 0 => match origin.groups().classify(key) {
+            Some((rules, KeyKind::Row)) if follows_the_database(&rules.group) => LoggedKey::Never,
+            Some((_, KeyKind::Row | KeyKind::Unknown)) => LoggedKey::AsValues,
+            _ => LoggedKey::AsEffects,
+        },
+        _ => LoggedKey::AsEffects,
+    })
 }

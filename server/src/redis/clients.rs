@@ -70,6 +70,8 @@ pub struct Client {
     /// True while a long script holds back a request. It resumes even in a nested round, to get
     /// `BUSY`.
     pub awaits_script: AtomicBool,
+    /// True if the client has closed its connection while a request was waiting.
+    pub has_left: AtomicBool,
     /// As [`Unblocked`], while the client waits for an element. 0 if it does not wait.
     unblocked: AtomicU8,
     /// True if the client has given the password, or has connected while there was none.
@@ -255,6 +257,7 @@ impl Client {
             is_waiting: AtomicBool::new(false),
             blocked: AtomicBool::new(false),
             awaits_script: AtomicBool::new(false),
+            has_left: AtomicBool::new(false),
             unblocked: AtomicU8::new(0),
             has_logged_in: AtomicBool::new(false),
             edits_users: AtomicBool::new(false),
@@ -311,6 +314,11 @@ impl Client {
     /// True while a request of the client waits for an element.
     pub(crate) fn awaits_element(&self) -> bool {
         self.unblocked.load(Relaxed) != 0
+    }
+
+    /// True if the client has closed its connection while it waits for an element.
+    pub(crate) fn has_left_its_wait(&self) -> bool {
+        self.awaits_element() && self.has_left.load(Relaxed)
     }
 
     /// Ends the client's wait for an element. Returns false if it does not wait.

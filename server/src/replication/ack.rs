@@ -19,6 +19,8 @@ use super::slot_log::{Replica, SlotLog};
 #[derive(Clone, Debug, Default)]
 pub struct Recorded {
     pub(super) marks: SmallVec<[Mark; 2]>,
+    /// True if the changes are in the append-only log, and their reply must wait for its sync.
+    pub awaits_disk: bool,
 }
 
 /// A new [`Mark`] replaces an older one of the same slot and peer. [`Recorded::absorb`] looks for
@@ -31,7 +33,7 @@ const UNCHECKED_MARKS: usize = 64;
 
 /// While a write waits for a replica that does not respond, this is the time between two checks
 /// whether the cluster still counts that replica as in sync.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The last record of one slot that one peer must process. A replica needs no mark if this node
 /// begins to send it the slot's effects only after this record. Its full sync then contains the
@@ -89,17 +91,36 @@ impl SentRecords<'_> {
     /// returns the lowest count. A peer that has processed all records may still lack a slot, or
     /// have a diverged replica of it.
     pub fn up_to_date(&self) -> usize {
-        (0..SLOT_COUNT).filter_map(|slot| self.replicas_of(slot)).min().unwrap_or_default()
+        (0..SLOT_COUNT).filter_map(|slot| self.replicas_of(slot, &Replica::has_processed)).min().unwrap_or_default()
     }
 
-    /// The number of a slot's replicas that have processed all records sent to them. `None` if this
-    /// node does not own the slot.
-    fn replicas_of(&self, slot: u16) -> Option<usize> {
+    /// As [`Self::up_to_date`], for the replicas' disks. Asks the others to sync.
+    pub fn on_disks(&self) -> usize {
+        let has_synced = |replica: &Replica, ticket| self.replication.has_synced(replica, ticket);
+        (0..SLOT_COUNT).filter_map(|slot| self.replicas_of(slot, &has_synced)).min().unwrap_or_default()
+    }
+
+    /// Waits until [`Self::on_disks`] reaches `wanted`. The caller sets a time limit.
+    pub async fn synced(&self, wanted: usize) {
+        self.replication.await_syncs(|| (self.on_disks() >= wanted).then_some(())).await;
+    }
+
+    /// Waits until the disk of this peer has the records, if it has a log. The caller sets a time limit.
+    pub async fn synced_at(&self, number: NodeNumber) {
+        let Some((peer, through)) = self.peers.iter().find(|(peer, _)| peer.number == number) else { return };
+        let replication = self.replication;
+        let is_done = || !replication.may_have_log(peer) || replication.peer_has_synced(peer, *through);
+        replication.await_syncs(|| is_done().then_some(())).await;
+    }
+
+    /// The number of a slot's replicas for which `has` is true with the last record sent to them. `None` if
+    /// this node does not own the slot.
+    fn replicas_of(&self, slot: u16, has: &dyn Fn(&Replica, u64) -> bool) -> Option<usize> {
         let log = self.replication.log(slot).lock();
         let holds = |replica: &&Replica| {
             let known = self.peers.iter().find(|(peer, _)| Arc::ptr_eq(peer, &replica.peer));
             // A peer that was added later got everything in its full sync.
-            replica.in_sync && replica.has_processed(known.map_or(0, |(_, through)| *through))
+            replica.in_sync && has(replica, known.map_or(0, |(_, through)| *through))
         };
         log.is_owner().then(|| log.replicas.iter().filter(holds).count())
     }
@@ -109,6 +130,12 @@ impl Recorded {
     /// True if there is nothing that replicas must process.
     pub fn is_empty(&self) -> bool {
         self.marks.is_empty()
+    }
+
+    /// True if a reply may have to wait for these changes.
+    #[inline]
+    pub fn is_awaited(&self) -> bool {
+        !self.is_empty() || self.awaits_disk
     }
 
     /// Adds a later write, for a client that waits for both.
@@ -339,6 +366,31 @@ impl Replication {
                 }
             }
         }
+    }
+
+    /// Waits until the disks of [`Self::needed_replicas`] have the records. While `appendonly` is being
+    /// switched on, replicas without a log are left out. Otherwise as [`Self::acknowledged`].
+    pub async fn synced(&self, recorded: &Recorded) -> bool {
+        let mut marks = recorded.marks.clone();
+        marks.sort_unstable_by_key(|mark| mark.slot);
+        let of_slots = || marks.chunk_by(|one, next| one.slot == next.slot).map(|of_slot| self.is_synced(of_slot));
+        // Each slot is checked, so that all requests for syncs leave at once.
+        let is_done = || of_slots().try_fold(true, |are_synced, is_synced| Some(is_synced? && are_synced));
+        self.await_syncs(|| is_done().map_or(Some(false), |is_done| is_done.then_some(true))).await
+    }
+
+    /// As [`Self::count_in_slot`], but tells whether enough disks have the records.
+    fn is_synced(&self, marks: &[Mark]) -> Option<bool> {
+        let log = self.log(marks.first()?.slot).lock();
+        if marks.iter().any(|mark| log.tenure() != Some(mark.tenure)) {
+            return None;
+        }
+        let ticket = |peer| marks.iter().filter(|mark| mark.peer == peer).map(|mark| mark.ticket).max();
+        let in_sync = || log.replicas.iter().filter(|replica| replica.in_sync);
+        let with_log = || in_sync().filter(|replica| self.may_have_log(&replica.peer));
+        let synced = with_log().filter(|it| self.has_synced(it, ticket(it.peer.number).unwrap_or_default())).count();
+        let is_every_log = synced == with_log().count() && synced < in_sync().count();
+        Some(synced >= self.needed_replicas() || is_every_log)
     }
 
     /// The slots of which the peer has a complete replica. The latest records may still be under

@@ -12,6 +12,8 @@
 //!
 //! Frames cut the stream at any byte, so that a large record does not make a large message
 //! ([`super::frames`]).
+//!
+//! The append-only log stores effects in this format, too ([`super::aof`]).
 
 mod reader;
 
@@ -68,6 +70,8 @@ pub enum Record<'r> {
     Lease { terms: LeaseTerms },
     /// The owner's time of day. Only nodes since version 0.11 can read this.
     Clock { now: UnixMillis },
+    /// Asks for [`ReplicaReply::Synced`]. Only nodes since version 0.15 can read this.
+    Sync,
 }
 
 /// The terms of a read lease.
@@ -121,6 +125,9 @@ pub enum ReplicaReply {
     Renew,
     /// The answer to [`Record::Clock`], with the replica's time of day.
     Clock { now: UnixMillis },
+    /// The replica's disk has the first `records` records of the stream. `None` if it has no log, which
+    /// is sent as 0 in the place of the slot.
+    Synced { records: Option<u64> },
 }
 
 /// A replica's request to the owner to evict entries, because the replica's node is short of
@@ -182,10 +189,11 @@ enum Kind {
     Thinned = 20,
     Clock = 21,
     Piece = 22,
+    Sync = 23,
 }
 
 impl Kind {
-    const ALL: [Kind; 23] = [
+    const ALL: [Kind; 24] = [
         Kind::Follow,
         Kind::Begin,
         Kind::Entry,
@@ -209,6 +217,7 @@ impl Kind {
         Kind::Thinned,
         Kind::Clock,
         Kind::Piece,
+        Kind::Sync,
     ];
 }
 
@@ -312,7 +321,7 @@ impl<'r> Record<'r> {
     pub fn slot(&self) -> u16 {
         match self {
             Record::Joint { effects } => effects.first().map_or(0, Record::slot),
-            Record::Lease { .. } | Record::Clock { .. } => 0,
+            Record::Lease { .. } | Record::Clock { .. } | Record::Sync => 0,
             Record::Thinned { slot }
             | Record::Suspend { slot }
             | Record::Resume { slot }
@@ -329,7 +338,10 @@ impl<'r> Record<'r> {
     /// False for the records that are neither counted nor acknowledged, because nothing waits for
     /// them.
     pub(super) fn is_numbered(&self) -> bool {
-        !matches!(self, Record::Resume { .. } | Record::Lease { .. } | Record::Clock { .. } | Record::Piece { .. })
+        !matches!(
+            self,
+            Record::Resume { .. } | Record::Lease { .. } | Record::Clock { .. } | Record::Piece { .. } | Record::Sync
+        )
     }
 
     /// A database that the record names, and for which `exists` returns false.
@@ -378,6 +390,7 @@ impl<'r> Record<'r> {
                 writer
             }
             Record::Clock { now } => Writer::new(out, Kind::Clock, 0).time(*now),
+            Record::Sync => Writer::new(out, Kind::Sync, 0),
             Record::Thinned { slot } => Writer::new(out, Kind::Thinned, *slot),
             Record::Suspend { slot } => Writer::new(out, Kind::Suspend, *slot),
             Record::Resume { slot } => Writer::new(out, Kind::Resume, *slot),
@@ -420,6 +433,7 @@ impl<'r> Record<'r> {
                 digest: u64::from_le_bytes(reader.array()?),
             },
             Kind::Clock => Record::Clock { now: reader.time()? },
+            Kind::Sync => Record::Sync,
             Kind::Thinned => Record::Thinned { slot },
             Kind::Suspend => Record::Suspend { slot },
             Kind::Resume => Record::Resume { slot },
@@ -443,6 +457,12 @@ impl<'r> Record<'r> {
         Some((slot, reader.db().ok()?, reader.bytes().ok()?))
     }
 
+    /// The slot of a record, if it is a [`Record::Begin`].
+    pub(super) fn slot_of_begin(bytes: &[u8]) -> Option<u16> {
+        let (Kind::Begin, mut reader) = FieldReader::new(bytes).ok()? else { return None };
+        reader.slot().ok()
+    }
+
     /// Reads one of the changes of several slots.
     fn read_part(bytes: &'r [u8]) -> Result<Record<'r>, MalformedRecord> {
         match Kind::ALL.get(usize::from(*bytes.first().ok_or(MalformedRecord)?)) {
@@ -453,6 +473,20 @@ impl<'r> Record<'r> {
 }
 
 impl<'r> Effect<'r> {
+    /// The database and the key, if the effect has exactly one.
+    pub(super) fn key(&self) -> Option<(u16, &'r [u8])> {
+        match self {
+            Effect::Put { db, key, .. } | Effect::Remove { db, key } => Some((*db, key)),
+            Effect::Run { db, key_at, args, .. } => Some((*db, args.get(*key_at as usize)?)),
+            Effect::Together { .. } | Effect::Flush { .. } => None,
+        }
+    }
+
+    /// Appends the effect as a record.
+    pub(super) fn write_record(&self, slot: u16, sequence: u64, out: &mut Vec<u8>) {
+        self.write(slot, sequence, out).finish();
+    }
+
     fn write<'w>(&self, slot: u16, sequence: u64, out: &'w mut Vec<u8>) -> Writer<'w> {
         let kind = match self {
             Effect::Put { .. } => Kind::Put,
@@ -552,6 +586,9 @@ impl ReplicaReply {
             ReplicaReply::Return { slot } => Writer::new(out, Kind::Return, slot),
             ReplicaReply::Clock { now } => Writer::new(out, Kind::Clock, 0).time(now),
             ReplicaReply::Renew => Writer::new(out, Kind::Renew, 0),
+            ReplicaReply::Synced { records } => {
+                Writer::new(out, Kind::Sync, u16::from(records.is_some())).number(records.unwrap_or_default())
+            }
         }
         .finish();
     }
@@ -573,6 +610,7 @@ impl ReplicaReply {
             Kind::Return => ReplicaReply::Return { slot },
             Kind::Clock => ReplicaReply::Clock { now: reader.time()? },
             Kind::Renew => ReplicaReply::Renew,
+            Kind::Sync => ReplicaReply::Synced { records: Some(reader.number()?).filter(|_| slot != 0) },
             _ => return Err(MalformedRecord),
         };
         reader.end(reply)

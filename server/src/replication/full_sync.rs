@@ -168,7 +168,7 @@ impl Replication {
     pub fn complete(&self) -> Vec<(NodeNumber, SlotSet)> {
         let incomplete = if self.is_together.load(Relaxed) { self.incomplete_peers() } else { HashSet::new() };
         let is_complete = |replica: &&mut Replica| {
-            !replica.in_sync && replica.has_processed(0) && !incomplete.contains(&replica.peer.number)
+            !replica.in_sync && self.may_count(replica) && !incomplete.contains(&replica.peer.number)
         };
         let mut complete: Vec<(NodeNumber, SlotSet)> = Vec::new();
         for slot in 0..SLOT_COUNT {
@@ -195,7 +195,7 @@ impl Replication {
         let mut incomplete = HashSet::new();
         for slot in 0..SLOT_COUNT {
             let log = self.log(slot).lock();
-            let syncing = log.replicas.iter().filter(|replica| !replica.in_sync && !replica.has_processed(0));
+            let syncing = log.replicas.iter().filter(|replica| !replica.in_sync && !self.may_count(replica));
             incomplete.extend(syncing.map(|replica| replica.peer.number));
         }
         incomplete

@@ -66,6 +66,10 @@ impl Replication {
                 write_removals(changes, log.position.sequence, record);
             }
         }
+        if let Some(aof) = self.aof() {
+            recorded.awaits_disk |= aof.append_encoded(slots.iter().map(|slot| &slot.record[..]), None);
+            slots.retain(|slot| !slot.log.replicas.is_empty());
+        }
         let mut peers: Vec<PeerRecord> = Vec::new();
         for slot in &slots {
             for replica in slot.log.replicas.iter().filter(|replica| replica.is_sent_effects()) {
@@ -94,7 +98,7 @@ impl Replication {
         }
     }
 
-    /// Gives the changes of one slot their sequence number. `None` if the slot has no replicas.
+    /// Gives the changes of one slot their sequence number. `None` if nothing needs their record.
     fn slot_record<'r, 'w>(
         &'r self,
         keyspace: &mut Keyspace<'_>,
@@ -107,10 +111,11 @@ impl Replication {
         }
         self.suspend_in(&mut log, slot);
         let sequence = log.next_sequence();
-        if log.replicas.is_empty() {
+        if !log.replicas.is_empty() {
+            self.counts.recorded.fetch_add(changes.len() as u64, Relaxed);
+        } else if self.aof().is_none() {
             return None;
         }
-        self.counts.recorded.fetch_add(changes.len() as u64, Relaxed);
         let mut record = Vec::new();
         write_changes(keyspace, changes, sequence, &mut record);
         Some(SlotRecord { changes, log, record })

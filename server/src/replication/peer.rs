@@ -10,6 +10,7 @@ use forebay_cluster::NodeNumber;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::aof::PeerDisk;
 use super::outbox::Outbox;
 
 /// The waiters of ended requests are removed from time to time: when there are twice as many
@@ -20,6 +21,7 @@ const MANY_WAITERS: usize = 1024;
 pub(super) struct Peer {
     pub(super) number: NodeNumber,
     pub(super) outbox: Outbox,
+    pub(super) disk: PeerDisk,
     /// The number of the last record that the peer has processed.
     processed: AtomicU64,
     /// Slots for which the peer has requested a full sync.
@@ -50,6 +52,7 @@ impl Peer {
         Peer {
             number,
             outbox: Outbox::new(),
+            disk: PeerDisk::default(),
             processed: AtomicU64::new(0),
             requested: Mutex::default(),
             completions: Mutex::default(),
@@ -99,6 +102,7 @@ impl Peer {
     pub(super) fn restart(&self) {
         self.requested.lock().clear();
         self.completions.lock().clear();
+        self.disk.forget();
         self.outbox.restart();
     }
 

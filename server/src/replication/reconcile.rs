@@ -118,6 +118,7 @@ impl Replication {
     ) {
         let (listed, epoch) = (state.slot(slot), state.epoch());
         let mut log = self.log(slot).lock();
+        let before = log.duty;
         self.end_read_leases(&mut log, slot, here, listed);
         let holds = listed.replicas.contains(&here) || listed.syncing.contains(&here);
         if log.is_restored && listed.owner.is_some_and(|owner| owner != here) {
@@ -148,6 +149,7 @@ impl Replication {
             keyspace.forget_slot(slot);
             *log = SlotLog::default();
         }
+        self.log_role(keyspace, &mut log, slot, before);
     }
 
     /// Ends the slot's read leases if its owner changes, and this node's own if it is no longer in
@@ -241,6 +243,7 @@ impl SlotLog {
         // to remove theirs.
         let is_exact = self.resync.take().is_none() && !self.is_restored && !self.skips_digests && !self.lacks_effect;
         let is_held_elsewhere = held != Position::default() && is_exact;
+        self.is_logged &= !self.lacks_effect;
         self.is_restored = false;
         self.lacks_effect = false;
         self.inherited = is_held_elsewhere.then_some(held.epoch);

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use super::Replication;
 use super::ack::Recorded;
+use super::aof::AppendOnlyLog;
 use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
 use super::outbox::Shared;
 use super::slot_log::{Replica, SlotLog};
@@ -53,17 +54,24 @@ impl Replication {
     pub fn record(&self, keyspace: &mut Keyspace<'_>, changes: &mut [KeyChange<'_>]) -> Recorded {
         let mut recorded = Recorded::default();
         match &*changes {
-            [change] => self.record_change(keyspace, &ChangedKey { key: change.key, changes }, &mut recorded),
+            [_] => self.record_change(keyspace, &self.changed_key(changes), &mut recorded),
             _ => self.record_several(keyspace, changes, &mut recorded),
         }
         recorded
+    }
+
+    /// All changes must be of one key.
+    #[inline]
+    fn changed_key<'c>(&self, changes: &'c [KeyChange<'c>]) -> ChangedKey<'c> {
+        let key = changes[0].key;
+        ChangedKey { key, changes: if self.logs_values_of(&key) { &[] } else { changes } }
     }
 
     fn record_several(&self, keyspace: &mut Keyspace<'_>, changes: &mut [KeyChange<'_>], recorded: &mut Recorded) {
         // The sort is stable, so the changes of a key keep their order.
         changes.sort_by_key(|KeyChange { key, .. }| (key.slot(), key.hash(), key.db(), key.bytes()));
         let by_key = changes.chunk_by(|one, next| one.key.is_same(&next.key));
-        let keys: SmallVec<[_; 4]> = by_key.map(|changes| ChangedKey { key: changes[0].key, changes }).collect();
+        let keys: SmallVec<[_; 4]> = by_key.map(|changes| self.changed_key(changes)).collect();
         let share_slot = keys.iter().all(|changed| changed.key.slot() == keys[0].key.slot());
         let may_join = keys.len() > 1 && self.guards.has(Guard::Record);
         if may_join && share_slot {
@@ -95,7 +103,7 @@ impl Replication {
         if !was_missing || log.readers.is_some() && self.clock_steps.matter() {
             self.suspend_in(&mut log, key.slot());
         }
-        self.send_change(keyspace, &mut log, &ChangedKey { key: *key, changes: &[] }, &mut Recorded::default());
+        self.send_change(keyspace, &mut log, &ChangedKey { key: *key, changes: &[] }, None, &mut Recorded::default());
     }
 
     /// Sends the present entry of a key to the replicas, or the key's removal if it has no entry.
@@ -123,14 +131,18 @@ impl Replication {
         if self.log(slot).lock().is_owner() {
             return self.record_removal(slot, db, key);
         }
-        self.log(slot).lock().skips_digests = true;
+        let mut log = self.log(slot).lock();
+        log.skips_digests = true;
+        if log.is_logged {
+            self.log_effect(&log, slot, Effect::Remove { db, key });
+        }
     }
 
     /// Empties a database, or all of them, in the slots that this node owns and for which `serves`
     /// returns true. Sends this change to the replicas. `serves` is called for every slot, under
     /// its shard's lock. Returns the records that replicas must process, as [`Self::record`] does.
     pub fn flush(&self, store: &Store, db: Option<u16>, serves: &mut dyn FnMut(u16) -> bool) -> (Garbage, Recorded) {
-        let mut replicated = SlotSet::new();
+        let (mut replicated, mut awaits_disk) = (SlotSet::new(), false);
         let garbage = store.flush_slots(db, &mut |slot, is_empty| {
             if !serves(slot) {
                 return false;
@@ -143,25 +155,36 @@ impl Replication {
             if is_flushed {
                 self.suspend_in(&mut log, slot);
                 log.send_effect(slot, Effect::Flush { db }, |_, _| ());
+                awaits_disk |= self.log_effect(&log, slot, Effect::Flush { db });
                 if !log.replicas.is_empty() {
                     replicated.insert(slot);
                 }
             }
             is_flushed
         });
-        (garbage, self.seen_in(&replicated))
+        (garbage, Recorded { awaits_disk, ..self.seen_in(&replicated) })
     }
 
     fn record_removal(&self, slot: u16, db: u16, key: &[u8]) {
         let mut log = self.log(slot).lock();
         self.suspend_in(&mut log, slot);
         log.send_effect(slot, Effect::Remove { db, key }, |_, _| ());
+        if log.is_owner() {
+            self.log_effect(&log, slot, Effect::Remove { db, key });
+        }
+    }
+
+    /// Appends the slot's last effect to the append-only log. True if a reply must wait for the disk.
+    #[inline]
+    fn log_effect(&self, log: &SlotLog, slot: u16, effect: Effect<'_>) -> bool {
+        let Some(aof) = self.aof() else { return false };
+        aof.append_records(&[&Record::Effect { slot, sequence: log.position.sequence, effect }], log.is_owner())
     }
 
     fn record_change(&self, keyspace: &mut Keyspace<'_>, change: &ChangedKey<'_>, recorded: &mut Recorded) {
         let mut log = self.log(change.key.slot()).lock();
         self.suspend_in(&mut log, change.key.slot());
-        self.send_change(keyspace, &mut log, change, recorded);
+        self.send_change(keyspace, &mut log, change, self.aof(), recorded);
     }
 
     #[inline]
@@ -170,6 +193,7 @@ impl Replication {
         keyspace: &mut Keyspace<'_>,
         log: &mut SlotLog,
         change: &ChangedKey<'_>,
+        aof: Option<&AppendOnlyLog>,
         recorded: &mut Recorded,
     ) {
         let key = &change.key;
@@ -177,13 +201,16 @@ impl Replication {
             return;
         }
         let sequence = log.next_sequence();
-        if log.replicas.is_empty() {
+        if log.replicas.is_empty() && aof.is_none() {
             return;
         }
-        self.counts.recorded.fetch_add(1, Relaxed);
         with_scratch(|record| {
             let large = write_effect(keyspace, change, sequence, record);
-            send(log, key.slot(), (record, large), recorded);
+            recorded.awaits_disk |= aof.is_some_and(|aof| aof.append_encoded([&record[..]], large.as_ref()));
+            if !log.replicas.is_empty() {
+                self.counts.recorded.fetch_add(1, Relaxed);
+                send(log, key.slot(), (record, large), recorded);
+            }
         });
     }
 
@@ -196,13 +223,16 @@ impl Replication {
         }
         self.suspend_in(&mut log, slot);
         let sequence = log.next_sequence();
-        if log.replicas.is_empty() {
+        if log.replicas.is_empty() && self.aof().is_none() {
             return;
         }
-        self.counts.recorded.fetch_add(changes.len() as u64, Relaxed);
         let mut record = Vec::new();
         write_changes(keyspace, changes, sequence, &mut record);
-        send(&log, slot, (&mut record, None), recorded);
+        recorded.awaits_disk |= self.aof().is_some_and(|aof| aof.append_encoded([&record[..]], None));
+        if !log.replicas.is_empty() {
+            self.counts.recorded.fetch_add(changes.len() as u64, Relaxed);
+            send(&log, slot, (&mut record, None), recorded);
+        }
     }
 }
 

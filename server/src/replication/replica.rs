@@ -15,6 +15,7 @@ use forebay_resp::Args;
 use forebay_store::{ArrivingEntry, DigestLimits, Key, Keyspace, MAX_PREFETCHED, UnixMillis};
 use smallvec::SmallVec;
 
+use super::aof::DiskAcks;
 use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
 use super::frames::{Assembler, whole_records};
 use super::huge::Arrival;
@@ -81,6 +82,7 @@ impl Replication {
         let EffectStream { outgoing, mut incoming } = stream;
         let (mut assembler, mut records, (stream, latest)) = (Assembler::default(), 0, self.begin_stream(from));
         let (mut holder, mut arrival, mut pacing) = (LeaseHolder::new(self, stream), None, Pacing::default());
+        let mut disk_acks = DiskAcks::default();
         let mut renewal = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let next_renewal = holder.next_renewal();
@@ -94,6 +96,7 @@ impl Replication {
                     None => return Ok(()),
                 },
                 () = self.has_request.notified() => Bytes::new(),
+                () = disk_acks.due(self.aof()), if self.aof().is_some() => Bytes::new(),
                 () = &mut renewal, if next_renewal.is_some() => Bytes::new(),
                 () = async { tokio::time::sleep(REVIEW_INTERVAL).await }, if arrival.is_some() => Bytes::new(),
             };
@@ -112,6 +115,10 @@ impl Replication {
                 if let Record::Clock { now } = record {
                     self.clocks.note(from, now, host.now());
                     ReplicaReply::Clock { now: host.now() }.write(&mut replies);
+                    continue;
+                }
+                if matches!(record, Record::Sync) {
+                    disk_acks.is_requested = true;
                     continue;
                 }
                 if holder.take(host, &record) {
@@ -153,6 +160,7 @@ impl Replication {
                     tokio::time::sleep(SAVE_PAUSE).await;
                 }
             }
+            disk_acks.reply(self.aof(), records, &mut replies);
             let shortage = host.shortage(from);
             if pacing.is_due(records, has_readers, time) || shortage.is_some() || !replies.is_empty() {
                 pacing.note_sent(records, has_readers, time);
@@ -233,9 +241,10 @@ impl Replication {
         }
         let has_other_owner = |record: &Record<'_>| self.log(record.slot()).lock().has_other_owner(from);
         let is_refused = records.len() > 1 && records.iter().any(has_other_owner);
-        let mut replies = SmallVec::new();
+        let (mut replies, mut logged) = (SmallVec::new(), SmallVec::<[_; 4]>::new());
         for record in records {
             let (slot, mut log) = (record.slot(), self.log(record.slot()).lock());
+            let before = log.position;
             let done = match is_refused {
                 true if log.has_other_owner(from) => Err(REFUSED),
                 // If the sender still owns this slot, the replica needs a full sync, because it skips
@@ -247,6 +256,9 @@ impl Replication {
                 Record::Effect { effect, .. } if done.is_ok() => self.count_writes(host, slot, effect),
                 Record::Digest { .. } | Record::Thinned { .. } if done.is_ok() => {}
                 _ => self.readable.forget(slot),
+            }
+            if self.aof().is_some() && self.update_aof(&keyspace, &mut log, record, (&done, before)) {
+                logged.push(record);
             }
             let fault = match done {
                 Ok(()) => None,
@@ -263,12 +275,41 @@ impl Replication {
                 Fault::Refused => ReplicaReply::Refused { slot, record: number },
             }));
         }
+        if let Some(aof) = self.aof().filter(|_| !logged.is_empty()) {
+            aof.append_records(&logged, false);
+        }
         let garbage = std::mem::take(keyspace.garbage());
         drop(keyspace);
         if !garbage.is_empty() && superseded.is_none() {
             host.reclaim(garbage);
         }
         Ok(replies)
+    }
+
+    /// Tells the append-only log the result of a record, which has found its slot at the position `before`.
+    /// Returns true for an effect that the caller must append.
+    fn update_aof(
+        &self,
+        keyspace: &Keyspace<'_>,
+        log: &mut SlotLog,
+        record: &Record<'_>,
+        (done, before): (&Result<(), ApplyError>, Position),
+    ) -> bool {
+        let (slot, is_following) = (record.slot(), matches!(log.state, ReplicaState::Following { .. }));
+        match (record, done) {
+            (_, Err(ApplyError::Fault(Fault::Diverged) | ApplyError::Malformed)) | (Record::Begin { .. }, Ok(())) => {
+                self.stop_logging(log, slot);
+            }
+            (Record::Follow { .. }, Ok(())) if log.is_logged && log.position == before => {}
+            (Record::Follow { .. } | Record::End { .. }, Ok(())) => {
+                log.is_logged &= matches!(record, Record::Follow { .. });
+                self.log_position(keyspace, log, slot);
+            }
+            (Record::Effect { .. }, Ok(())) if is_following && log.is_logged => return true,
+            (Record::Effect { .. }, Ok(())) if is_following => self.aof().into_iter().for_each(|aof| aof.leave_out()),
+            _ => {}
+        }
+        false
     }
 
     /// Counts the clients' writes in an effect. Fills and removals do not count: most come from the
@@ -348,13 +389,10 @@ fn lock_unless_saving<'h>(host: &'h dyn Host, record: &Record<'_>, now: UnixMill
 }
 
 fn waits_for_save(host: &dyn Host, keyspace: &mut Keyspace<'_>, slot: u16, effect: &Effect<'_>) -> bool {
-    let (db, key) = match effect {
-        Effect::Together { effects } => return effects.iter().any(|it| waits_for_save(host, keyspace, slot, it)),
-        Effect::Flush { .. } => return false,
-        Effect::Put { db, key, .. } | Effect::Remove { db, key } => (*db, Some(*key)),
-        Effect::Run { db, key_at, args, .. } => (*db, args.get(*key_at as usize).copied()),
-    };
-    key.is_some_and(|key| host.delays_write(keyspace, &host.store().key(db, slot, key)))
+    if let Effect::Together { effects } = effect {
+        return effects.iter().any(|it| waits_for_save(host, keyspace, slot, it));
+    }
+    effect.key().is_some_and(|(db, key)| host.delays_write(keyspace, &host.store().key(db, slot, key)))
 }
 
 fn apply_to_slot(
@@ -440,6 +478,7 @@ fn apply_to_slot(
         | Record::Resume { .. }
         | Record::Lease { .. }
         | Record::Clock { .. }
+        | Record::Sync
         | Record::Piece { .. } => {
             return Err(ApplyError::Malformed);
         }

@@ -25,6 +25,7 @@ impl Replication {
         if is_wanted {
             keyspace.forget_slot(slot);
             (log.position, log.resync, log.is_restored) = (Position::default(), None, true);
+            log.is_logged = false;
             self.maybe_unsettled.lock().insert(slot);
         }
         is_wanted
@@ -35,12 +36,13 @@ impl Replication {
         self.log(slot).lock().is_restored
     }
 
-    /// Gives a restored slot its position, or empties it if the snapshot was damaged.
-    pub fn end_restore(&self, keyspace: &mut Keyspace<'_>, slot: u16, saved: Option<Position>) {
+    /// Gives a restored slot its position, or empties it if the snapshot was damaged. `is_logged` is true if
+    /// the append-only log can continue from the restored data.
+    pub fn end_restore(&self, keyspace: &mut Keyspace<'_>, slot: u16, saved: Option<Position>, is_logged: bool) {
         let mut log = self.log(slot).lock();
         match saved {
             _ if !log.is_restored => {}
-            Some(position) => log.position = position,
+            Some(position) => (log.position, log.is_logged) = (position, is_logged),
             None => keyspace.forget_slot(slot),
         }
     }

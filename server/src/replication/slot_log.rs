@@ -47,6 +47,8 @@ pub(super) struct SlotLog {
     /// The data comes from this node's snapshot, or from before the node was declared down.
     pub(super) is_restored: bool,
     pub(super) missed: Option<Missed>,
+    /// The snapshot and the append-only log have this node's data of the slot.
+    pub(super) is_logged: bool,
 }
 
 /// The changes that a node's data of a slot may lack, because the node was down or the slot was lost.

@@ -192,6 +192,7 @@ impl Replication {
                 }
                 self.note_processed(host, lease, base.saturating_add(records));
             }
+            ReplicaReply::Synced { records } => self.note_synced(peer, records.map(|it| base.saturating_add(it))),
             ReplicaReply::Want { slot } => self.add_reader_of(host, lease, slot),
             ReplicaReply::Return { slot } => self.remove_reader_of(lease, slot),
             ReplicaReply::Clock { now } => self.clocks.note(peer.number, now, host.now()),

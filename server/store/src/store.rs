@@ -204,9 +204,16 @@ impl Store {
 
     /// Exchanges two databases atomically. Their loads in progress become invalid.
     pub fn swap(&self, a: u16, b: u16) {
-        for shard in &mut self.lock_all_shards() {
+        self.swap_and(a, b, &|| {});
+    }
+
+    /// As [`Self::swap`], and calls `at_once` under the same locks.
+    pub fn swap_and(&self, a: u16, b: u16, at_once: &dyn Fn()) {
+        let mut shards = self.lock_all_shards();
+        for shard in &mut shards {
             shard.swap(a, b);
         }
+        at_once();
     }
 
     /// The counters since the start or the last reset.

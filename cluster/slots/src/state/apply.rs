@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::{
-    Applied, ClusterState, Description, Fact, FixedPoint, GroupsText, Incarnation, Member, Placement, Position,
-    Refusal, Slot, SlotSet, Standing, StateChange, Subject,
+    APPEND_ONLY, Applied, ClusterState, Description, Fact, FixedPoint, GroupsText, Incarnation, MIN_ACKS, Member,
+    Placement, Position, Refusal, Slot, SlotSet, Standing, StateChange, Subject,
 };
 use crate::assignment::{AssignableNode, assign, assign_together};
+use crate::release::levels;
 use crate::slot::SLOT_COUNT;
 use crate::slots::{Holders, MAX_COPIES, NodeNumber, SlotTable};
 
@@ -76,7 +77,12 @@ impl ClusterState {
             StateChange::GiveUp { number, incarnation } => self.give_up(number, incarnation),
             StateChange::Describe { number, incarnation, settings, groups } => {
                 self.expect_incarnation(number, incarnation)?;
-                self.describe(number, settings, groups)
+                let is_about_logs = settings.iter().any(|(name, _)| [APPEND_ONLY, MIN_ACKS].contains(&name.as_str()));
+                let has_effect = self.describe(number, settings, groups)?;
+                if has_effect && is_about_logs && self.level() >= levels::APPEND_ONLY_LOG {
+                    self.settle();
+                }
+                Ok(has_effect)
             }
         }
     }
@@ -190,10 +196,7 @@ impl ClusterState {
                 self.set_standing(number, Standing::Drained);
             }
             Standing::Up | Standing::Leaving => {
-                let can_take_over = |member: &Member| {
-                    member.number != number && member.standing == Standing::Up && member.is_assignable()
-                };
-                if !self.members().any(can_take_over) {
+                if !self.has_successor(number) {
                     return Err(Refusal::LastNode(number));
                 }
                 self.set_standing(number, Standing::Draining);
@@ -276,10 +279,11 @@ impl ClusterState {
         let is_running = self.expect_incarnation(number, incarnation)?.may_store_slots();
         let kept = if is_running { self.kept_by(number) } else { SlotSet::new() };
         let (mut has_effect, is_awaited) = (false, self.awaits(number));
-        let mut reported_slots = SlotSet::new();
+        let (mut reported_slots, logs) = (SlotSet::new(), self.awaited_logs());
         for (slot, position) in positions.iter().filter(|(slot, _)| *slot < SLOT_COUNT) {
             let state = self.slots.get(*slot);
-            let has_claim = state.replicas.contains(&number) || kept.contains(*slot) || is_awaited && state.is_lost();
+            let has_files = is_awaited && (state.is_lost() || logs.of(state).any(|member| member == number));
+            let has_claim = state.replicas.contains(&number) || kept.contains(*slot) || has_files;
             if state.owner.is_some() || !has_claim || state.owned_since > epoch {
                 continue;
             }

@@ -5,7 +5,7 @@
 //!
 //! 1. When a member is declared down, its complete slots become a [`KeptCopy`]. The node keeps their
 //!    data for as long as the state lists the copy.
-//! 2. A lost slot gets no owner until its [`claimants`] have reported their positions.
+//! 2. A lost slot gets no owner until its [claimants](Claims::claimants) have reported their positions.
 //! 3. A slot leaves the copy when the member has returned, and the slot has an owner.
 //! 4. The whole copy ends when its process is known to have ended, or when it is given up: after a
 //!    time limit, or by an operator.
@@ -14,6 +14,7 @@
 
 use std::sync::Arc;
 
+use super::logs::AwaitedLogs;
 use super::{ClusterState, Member, Slot, SlotSet, Subject};
 use crate::release::levels;
 use crate::slots::NodeNumber;
@@ -26,6 +27,15 @@ pub struct KeptCopy {
     pub epoch: u64,
     pub has_returned: bool,
     pub slots: SlotSet,
+}
+
+/// The data besides its replicas that a slot without an owner may have to wait for.
+#[derive(Default)]
+pub(super) struct Claims {
+    pub(super) kept: Vec<KeptCopy>,
+    /// The members whose snapshots lost slots wait for, running or not.
+    awaited: Vec<NodeNumber>,
+    logs: AwaitedLogs,
 }
 
 /// Counts the slots that were served again empty, or from a copy that may lack writes.
@@ -58,9 +68,15 @@ impl ClusterState {
         if orphaned.peek().is_none() {
             return SlotSet::new();
         }
-        let kept: Vec<_> = self.kept_copies().collect();
-        let awaited: Vec<_> = self.awaited_members().map(|member| member.number).filter(|it| *it == number).collect();
-        orphaned.filter(|slot| claimants(*slot, self.slot(*slot), &kept, &awaited).contains(&number)).collect()
+        let mut claims = self.claims();
+        claims.awaited.retain(|awaited| *awaited == number);
+        claims.logs.members.retain(|logging| *logging == number);
+        orphaned.filter(|slot| claims.claimants(*slot, self.slot(*slot)).contains(&number)).collect()
+    }
+
+    pub(super) fn claims(&self) -> Claims {
+        let awaited = self.awaited_members().map(|member| member.number).collect();
+        Claims { kept: self.kept_copies().collect(), awaited, logs: self.awaited_logs() }
     }
 
     pub fn losses(&self) -> Losses {
@@ -130,17 +146,22 @@ impl KeptCopy {
     }
 }
 
-/// The members whose reports a slot without an owner needs, besides its replicas. Older copies and
-/// snapshots count only without a current copy, so that the slot does not wait for a dead node when
-/// its last owner is back. A slot with a replica waits for no member that is away.
-pub(super) fn claimants(number: u16, slot: &Slot, kept: &[KeptCopy], awaited: &[NodeNumber]) -> Vec<NodeNumber> {
-    let copies = || kept.iter().filter(|copy| copy.slots.contains(number));
-    let current = copies().filter(|copy| copy.is_current(slot) && (copy.has_returned || slot.is_lost()));
-    let mut claimants: Vec<_> = current.map(|copy| copy.member).collect();
-    if claimants.is_empty() && slot.is_lost() {
-        claimants.extend(copies().map(|copy| copy.member).filter(|member| !awaited.contains(member)));
-        claimants.extend(awaited);
+impl Claims {
+    /// The members whose reports a slot without an owner needs, besides its replicas. Older copies
+    /// and snapshots count only without a current copy, so that the slot does not wait for a dead
+    /// node when its last owner is back. A slot with a replica waits for no member that is away,
+    /// except for its [log](super::logs).
+    pub(super) fn claimants(&self, number: u16, slot: &Slot) -> Vec<NodeNumber> {
+        let copies = || self.kept.iter().filter(|copy| copy.slots.contains(number));
+        let current = copies().filter(|copy| copy.is_current(slot) && (copy.has_returned || slot.is_lost()));
+        let mut claimants: Vec<_> = current.map(|copy| copy.member).collect();
+        if claimants.is_empty() && slot.is_lost() {
+            claimants.extend(copies().map(|copy| copy.member).filter(|member| !self.awaited.contains(member)));
+            claimants.extend(&self.awaited);
+        }
+        claimants.dedup();
+        let logs: Vec<_> = self.logs.of(slot).filter(|member| !claimants.contains(member)).collect();
+        claimants.extend(logs);
+        claimants
     }
-    claimants.dedup();
-    claimants
 }

@@ -17,7 +17,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{ClusterState, KeptCopy, Member, Slot, SlotSet, Standing};
+use super::kept_copies::Claims;
+use super::{ClusterState, Member, Slot, SlotSet, Standing};
+use crate::release::levels;
 use crate::slots::{Holders, NodeNumber};
 use crate::steps;
 
@@ -31,14 +33,16 @@ impl ClusterState {
     pub(super) fn settle_slots(&mut self, slots: &SlotSet) {
         let mut running = RunningMembers::new(&self.members, self.copies(), self.epoch);
         if slots.iter().any(|slot| self.slot(slot).owner.is_none()) {
-            running.awaited = self.awaited_members().map(|member| member.number).collect();
-            running.kept = self.kept_copies().collect();
+            running.claims = self.claims();
+        }
+        if !running.leaving.is_empty() && self.level() < levels::STAND_INS {
+            running.leaving.clear();
         }
         let mut losses = 0;
         for slot in slots.iter() {
             steps::count();
             let (before, target) = (self.slots.get(slot), self.target.holders(slot));
-            if before.is_in_place(target) {
+            if running.is_in_place(before, target) {
                 continue;
             }
             // The step works on a copy, so that a slot without a step stays shared with clones.
@@ -47,7 +51,7 @@ impl ClusterState {
                 let reports = Arc::make_mut(&mut self.reports).remove(&slot).unwrap_or_default();
                 losses += u64::from(running.is_loss(slot, before, state.owner, &reports));
             }
-            if state.owner.is_some() && !state.is_in_place(target) {
+            if state.owner.is_some() && !running.is_in_place(&state, target) {
                 running.settle(&mut state, target);
             }
             if state != *before {
@@ -81,9 +85,10 @@ pub(super) struct RunningMembers {
     up: Vec<NodeNumber>,
     /// The members of `up` that are eligible for slots.
     pub(super) assignable: Vec<NodeNumber>,
-    /// The members whose snapshots lost slots wait for, running or not.
-    pub(super) awaited: Vec<NodeNumber>,
-    pub(super) kept: Vec<KeptCopy>,
+    pub(super) claims: Claims,
+    /// The members that are shutting down. Empty if the cluster's level has no stand-ins.
+    pub(super) leaving: Vec<NodeNumber>,
+    pub(super) copies: usize,
     /// In ascending order.
     draining: Vec<NodeNumber>,
     /// The number of nodes, the owner included, that must keep all data of a slot when a replica is
@@ -104,8 +109,9 @@ impl RunningMembers {
         RunningMembers {
             up: standing(Standing::Up).collect(),
             assignable,
-            awaited: Vec::new(),
-            kept: Vec::new(),
+            claims: Claims::default(),
+            leaving: standing(Standing::Leaving).collect(),
+            copies,
             draining: standing(Standing::Draining).collect(),
             enough,
             epoch,
@@ -122,17 +128,23 @@ impl RunningMembers {
         self.is_up(number) || self.draining.binary_search(&number).is_ok()
     }
 
+    fn is_in_place(&self, slot: &Slot, target: &Holders) -> bool {
+        slot.is_in_place(target) && self.stand_ins(slot, target).is_empty()
+    }
+
     /// Settles a slot that has an owner.
     fn settle(&self, slot: &mut Slot, target: &Holders) {
-        slot.syncing.retain(|number| target.contains(number) && self.is_up(*number));
-        for number in target {
+        // A dropped replica may have been the reason for stand-ins, so this comes first.
+        while let Some(index) = self.surplus(slot, target) {
+            slot.replicas.remove(index);
+        }
+        let stand_ins = self.stand_ins(slot, target);
+        slot.syncing.retain(|number| (target.contains(number) || stand_ins.contains(number)) && self.is_up(*number));
+        for number in target.iter().chain(&stand_ins) {
             if self.is_up(*number) && !slot.is_stored_by(*number) {
                 slot.syncing.push(*number);
                 slot.syncing_since = self.epoch;
             }
-        }
-        while let Some(index) = self.surplus(slot, target) {
-            slot.replicas.remove(index);
         }
     }
 

@@ -54,7 +54,7 @@ impl ClusterState {
         self.member(number).is_some_and(|member| member.may_store_slots() && self.is_awaited(member))
     }
 
-    fn is_awaited(&self, member: &Member) -> bool {
+    pub(super) fn is_awaited(&self, member: &Member) -> bool {
         steps::count();
         self.snapshot_mark(&member.description.id) == SnapshotMark::Awaited
     }

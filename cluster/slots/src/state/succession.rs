@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use super::settle::RunningMembers;
-use super::{Position, Slot, kept_copies};
+use super::{Position, Slot};
 use crate::slots::{Holders, NodeNumber};
 use crate::steps;
 
@@ -21,7 +21,7 @@ impl RunningMembers {
         reports: Option<&Vec<(NodeNumber, Position)>>,
     ) -> bool {
         let mut claimants = slot.replicas.to_vec();
-        claimants.extend(kept_copies::claimants(number, slot, &self.kept, &self.awaited));
+        claimants.extend(self.claims.claimants(number, slot));
         // All members may be claimants of a lost slot. The search below runs only for the last one.
         if reports.map_or(0, Vec::len) < claimants.len() {
             return false;
@@ -71,7 +71,8 @@ impl RunningMembers {
         reports: &[(NodeNumber, Position)],
     ) -> bool {
         let has_data = || reports.iter().any(|(by, at)| Some(*by) == successor && *at != Position::default());
-        let copies = self.kept.iter().filter(|copy| Some(copy.member) == successor && copy.slots.contains(number));
+        let copies =
+            self.claims.kept.iter().filter(|copy| Some(copy.member) == successor && copy.slots.contains(number));
         let was_served = before.owned_since > 0;
         before.is_lost()
             && was_served

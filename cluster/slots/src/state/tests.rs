@@ -4,12 +4,14 @@ use crate::slot::SLOT_COUNT;
 mod growth;
 mod histories;
 mod kept_copies;
+mod logs;
 mod members;
 mod placement;
 mod recorded;
 mod settling;
 mod snapshots;
 mod speed;
+mod stand_ins;
 mod world;
 
 /// The description of node `node`.

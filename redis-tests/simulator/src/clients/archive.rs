@@ -7,6 +7,7 @@ use forebay_redis_tests::reply::Reply;
 use tokio::time::sleep;
 
 use super::Clients;
+use super::ledger::SYNCED_AFTER;
 use crate::faults::Fault;
 use crate::run::fail;
 use crate::trace;
@@ -20,7 +21,8 @@ impl Clients {
     pub(super) async fn write_archive(&self) {
         let pairs = String::from_iter((0..KEYS).map(|key| format!(" archive:{key} {key}")));
         assert_eq!(self.pool.call(self.world.any_member().name, &format!("MSET{pairs}")).await, Reply::ok());
-        sleep(REPLICATED).await;
+        // A crash may take back unsynced writes without an error.
+        sleep(if self.world.plan.appendfsync == Some("everysec") { SYNCED_AFTER } else { REPLICATED }).await;
     }
 
     pub(super) async fn check_archive(&self, faults: &[Fault]) {

@@ -161,7 +161,14 @@ fn slow_and_lossy_links_fail_no_request() {
     let owners = cluster.nodes[0].view();
     let registers = writers(&cluster, "slow");
     let [delay, jitter, pause] = [10, 10, 200].map(Duration::from_millis);
-    cluster.set_links(LinkConditions { delay, jitter, lost_per_million: 5000, pause, is_cut: false });
+    cluster.set_links(LinkConditions {
+        delay,
+        jitter,
+        lost_per_million: 5000,
+        pause,
+        is_cut: false,
+        bytes_per_second: None,
+    });
     registers.await_writes(ENOUGH, TIMEOUT);
     cluster.set_links(LinkConditions::default());
     registers.await_writes(ENOUGH, TIMEOUT);
@@ -171,7 +178,7 @@ fn slow_and_lossy_links_fail_no_request() {
     assert_eq!(failed, 0, "requests failed");
 
     let registers = writers(&cluster, "slow-and-killed");
-    let slow = LinkConditions { delay, jitter, lost_per_million: 1000, pause, is_cut: false };
+    let slow = LinkConditions { delay, jitter, lost_per_million: 1000, pause, is_cut: false, bytes_per_second: None };
     cluster.set_links(slow);
     cluster.nodes[1].kill();
     registers.await_writes(ENOUGH, TIMEOUT);

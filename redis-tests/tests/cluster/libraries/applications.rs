@@ -19,6 +19,7 @@ use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::faulty_disk::FaultyDisk;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::programs::{StopFile, installed, output, script_path};
 use forebay_redis_tests::reply::Reply;
@@ -30,6 +31,8 @@ const SETTLING: Duration = Duration::from_secs(300);
 
 /// How often the connections to a single server are closed.
 const CLOSES: usize = 3;
+
+const POWER_FAILURES: usize = 50;
 
 macro_rules! applications {
     ($($name:ident: $application:expr),* $(,)?) => {
@@ -153,6 +156,43 @@ fn a_backlog_of_bullmq_survives_the_end_of_all_nodes() {
     cluster.nodes.iter_mut().for_each(NodeProcess::kill);
     start(&mut cluster);
     backlog("work 11000");
+}
+
+// ---- power failures -----------------------------------------------------------------------------
+
+#[test]
+#[ignore = "run it by make test-applications"]
+fn bullmq_loses_no_job_in_power_failures() {
+    run_during_power_failures(node(3, "bullmq.mjs"));
+}
+
+#[test]
+#[ignore = "run it by make test-applications"]
+fn rq_loses_no_job_in_power_failures() {
+    run_during_power_failures(python_queue("applications", "rq_jobs.py").with_rounds(1));
+}
+
+/// All nodes are killed, and their logs lose what was not synced.
+fn run_during_power_failures(application: Application) {
+    let options = ClusterOptions::with(&format!("{PRESET} --appendonly yes --appendfsync always"));
+    let (mut cluster, disk, mut unsynced) = (Cluster::prepare(options), FaultyDisk::build(), 0);
+    for node in &mut cluster.nodes {
+        node.use_disk(&disk);
+        node.start();
+    }
+    await_settled(&cluster);
+    let balancer = Balancer::before(cluster.addresses());
+    application.run(balancer.address(), |await_rounds| {
+        for _ in 0..POWER_FAILURES {
+            cluster.nodes.iter().for_each(NodeProcess::pause);
+            cluster.nodes.iter_mut().for_each(NodeProcess::kill);
+            unsynced += cluster.nodes.iter().map(|node| disk.cut_unsynced(&node.data())).sum::<u64>();
+            cluster.nodes.iter_mut().for_each(NodeProcess::start);
+            await_settled(&cluster);
+            await_rounds();
+        }
+    });
+    println!("{POWER_FAILURES} power failures have cut off {unsynced} bytes");
 }
 
 // ---- haproxy ------------------------------------------------------------------------------------

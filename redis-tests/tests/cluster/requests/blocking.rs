@@ -55,6 +55,24 @@ fn clients_of_different_nodes_are_served_in_the_order_in_which_they_began_to_wai
     }
 }
 
+#[test]
+fn a_client_that_leaves_while_its_slot_lacks_replicas_takes_no_element() {
+    let mut cluster = Cluster::start(ClusterOptions::with("--placement together --min-acks 3"));
+    let owner = cluster.owner_of("jobs");
+    let (replica, mut operator) = (cluster.others(owner)[0], cluster.nodes[owner].connect());
+    assert_eq!(operator.command("RPUSH jobs job"), Reply::Integer(1));
+    cluster.nodes[replica].terminate();
+    assert!(cluster.nodes[replica].await_end().success());
+    let mut worker = cluster.nodes[owner].connect();
+    worker.send(&encode(&["BRPOP", "jobs", "0"])).expect("the request is sent");
+    assert!(eventually(TIMEOUT, || operator.figure("clients", "blocked_clients") == 1));
+    drop(worker);
+    cluster.nodes[replica].start();
+    cluster.await_settled();
+    assert!(eventually(TIMEOUT, || operator.figure("clients", "blocked_clients") == 0));
+    assert_eq!(operator.command("LLEN jobs"), Reply::Integer(1));
+}
+
 /// The reply waits for replicas of the present owner, not of the former one.
 #[test]
 fn a_client_gets_its_element_although_the_slot_has_moved_while_it_waited() {

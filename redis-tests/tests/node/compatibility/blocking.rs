@@ -126,3 +126,25 @@ fn a_waiting_client_gets_an_error_when_the_node_shuts_down() {
     assert!(reply.is_error("UNBLOCKED"), "{reply:?}");
     assert!(node.process().ends());
 }
+
+#[test]
+fn the_waiting_commands_of_a_closed_connection_do_not_run() {
+    let node = start();
+    let mut operator = node.connect();
+    assert_eq!(operator.command("RPUSH jobs job"), Reply::Integer(1));
+    for (pause, requests) in [
+        (600_000, "BRPOP jobs 0\r\n"),
+        (600_000, "RPOP jobs\r\n"),
+        (600_000, "MULTI\r\nLMOVE jobs taken LEFT LEFT\r\nEXEC\r\n"),
+        (0, "BRPOP empty 0\r\nBRPOP jobs 0\r\n"),
+    ] {
+        assert_eq!(operator.command(&format!("CLIENT PAUSE {pause} WRITE")), Reply::ok());
+        let mut worker = node.connect();
+        worker.send(requests.as_bytes()).expect("the requests are sent");
+        assert!(eventually(TIMEOUT, || operator.figure("clients", "blocked_clients") == 1));
+        drop(worker);
+        assert!(eventually(TIMEOUT, || operator.figure("clients", "connected_clients") == 1));
+        assert_eq!(operator.command("CLIENT UNPAUSE"), Reply::ok());
+        assert_eq!(operator.command("LLEN jobs"), Reply::Integer(1), "{requests}");
+    }
+}

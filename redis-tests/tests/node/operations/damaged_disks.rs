@@ -133,7 +133,7 @@ fn the_record_behind_a_large_damaged_value_is_found() {
     }
 }
 
-/// A running node cannot take part in Raft without its log, so it ends.
+/// A running node cannot take part in Raft without its log, so it ends. Only a full disk lets it wait.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
 fn a_change_that_the_raft_log_cannot_store_is_not_acknowledged() {
@@ -142,10 +142,10 @@ fn a_change_that_the_raft_log_cannot_store_is_not_acknowledged() {
     let options = DiskNodeOptions { env: disk.environment(), ..options(&database, "public") };
     let mut node = DiskNode::start(data.path(), &options);
     assert_eq!(with_groups(&node).command("SET item:1 kept"), Reply::ok());
-    disk.fill(&data.path().join(LOG));
+    disk.damage(&data.path().join(LOG));
     assert!(!node.apply_groups(&GROUPS.replace("item:", "other:")));
     assert!(eventually(TIMEOUT, || node.has_ended()), "the node runs without its log");
-    assert!(node.output().contains("raft.redb: I/O error: No space left"));
+    assert!(node.output().contains("raft.redb: I/O error: Input/output error"));
     disk.repair();
     let node = DiskNode::start(data.path(), &options);
     node.connect().await_reply("GET item:1", &Reply::bulk("kept"));

@@ -22,18 +22,18 @@ fn file(data: &TempDir) -> PathBuf {
     data.path().join("snapshot.rdb")
 }
 
-fn shut_down(mut node: DiskNode, command: &[&str]) {
+pub(super) fn shut_down(mut node: DiskNode, command: &[&str]) {
     assert!(node.connect().call(command).is_err(), "SHUTDOWN has no reply");
     assert!(eventually(TIMEOUT, || node.has_ended()), "{}", node.output());
 }
 
-fn await_persistence(node: &DiskNode, field: &str, expected: u64) {
+pub(super) fn await_persistence(node: &DiskNode, field: &str, expected: u64) {
     let mut client = node.connect();
     assert!(eventually(TIMEOUT, || client.figure("persistence", field) == expected), "{field}");
 }
 
 /// Writes each type in a small and a large size, with deadlines, a second database and a function.
-fn fill(client: &mut Connection) {
+pub(super) fn fill(client: &mut Connection) {
     let mut lines = vec!["SETRANGE long 300000 end".to_owned(), "SET number 12345 PX 9000000".to_owned()];
     for (key, count) in [("small", 3), ("large", 3_000)] {
         for at in 0..count {
@@ -54,7 +54,7 @@ fn fill(client: &mut Connection) {
     assert_eq!(replies.iter().find(|reply| reply.is_error("")), None);
 }
 
-fn contents(client: &mut Connection) -> Vec<Reply> {
+pub(super) fn contents(client: &mut Connection) -> Vec<Reply> {
     let lines = [
         "DEBUG DIGEST",
         "DBSIZE",

@@ -15,7 +15,8 @@ use crate::base::beat;
 use crate::cache::groups::foreign;
 use crate::core::member::LocalMember;
 use crate::core::member::settings::{
-    DATABASES, GROUPS, KEYS, LAST_COPY_WAIT, MIN_ACKS, ON_UNSURE, ORIGIN, POLICY, PRESET, TABLES, UNSET,
+    APPEND_FSYNC, APPEND_ONLY, DATABASES, GROUPS, KEYS, LAST_COPY_WAIT, MIN_ACKS, ON_UNSURE, ORIGIN, POLICY, PRESET,
+    TABLES, UNSET,
 };
 use crate::node::Node;
 
@@ -64,11 +65,13 @@ pub(super) async fn announce(node: &Node, state: &ClusterState, number: NodeNumb
     true
 }
 
-fn own_settings(node: &Node, here: &LocalMember) -> [(&'static str, String); 11] {
+fn own_settings(node: &Node, here: &LocalMember) -> [(&'static str, String); 13] {
     [
         (PRESET, node.identity.preset.name().to_owned()),
         (ON_UNSURE, node.on_unsure().name().to_owned()),
         (MIN_ACKS, here.min_acks.to_string()),
+        (APPEND_ONLY, if node.snapshots.active_log().is_some() { "yes" } else { "no" }.to_owned()),
+        (APPEND_FSYNC, node.settings.log.fsync.load().as_str().to_owned()),
         (POLICY, node.reported_policy().to_string()),
         (NODE_TIMEOUT, format!("{}ms", here.settings.node_timeout.as_millis())),
         (LAST_COPY_WAIT, length(here.settings.last_copy_wait)),

@@ -16,6 +16,7 @@ use crate::cache::freshness::sweep;
 use crate::core::member::replication::report_positions;
 use crate::core::roles::Role;
 use crate::node::Node;
+use crate::replication::aof::Fsync;
 
 /// The most slots that are handed over at the same time. Requests for these slots wait until the
 /// cluster has agreed on the new owner.
@@ -196,6 +197,10 @@ async fn drained(node: &Node, slots: &SlotSet, to: NodeNumber) -> SlotSet {
     node.writes.turns.quiet(|slot| slots.contains(slot)).await;
     member.replication.suspend_all(slots.iter()).await;
     let held = member.replication.drained(slots, to).await;
+    if member.replication.aof().is_some_and(|aof| aof.settings.fsync.load() == Fsync::Always) {
+        // Replies that wait for this disk could not be sent after the handover.
+        member.replication.sent_records().synced_at(to).await;
+    }
     if !held.is_empty() {
         let _in_vain = tokio::time::timeout(DRAIN_OTHERS, member.replication.drained_everywhere()).await;
     }

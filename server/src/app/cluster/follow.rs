@@ -33,7 +33,7 @@ pub async fn follow(
     has_no_peers: bool,
 ) -> Infallible {
     let (mut states, mut numbers) = (membership.state(), membership.number());
-    let host = ReplicationHost::new(node.clone());
+    let host = Arc::new(ReplicationHost::new(node.clone()));
     let mut groups = Follower::new(Arc::clone(&node.cache));
     // The number and the state that were applied last.
     let mut before: Option<(NodeNumber, Arc<ClusterState>)> = None;
@@ -62,7 +62,7 @@ pub async fn follow(
         }
         if number.is_some() && !std::mem::replace(&mut is_adopted, true) {
             behind::adopt(&node.writes.behind, state.cluster(), membership.former_cluster()).await;
-            snapshot::load::adopt(&node.snapshots, &state, has_no_peers).await;
+            snapshot::load::adopt(&node.snapshots, &(Arc::clone(&host) as _), &state, has_no_peers).await;
         }
         node.writes.behind.follow(&state);
         pubsub::follow(&node.pubsub, &state);

@@ -124,10 +124,19 @@ impl Config {
         self.tls.as_ref().is_some_and(|tls| !tls.is_optional)
     }
 
-    /// Warnings about open ports and about ignored variables. They do not prevent a start.
+    /// Warnings about open ports, weak promises and ignored variables. They do not prevent a start.
     pub fn risks(&self) -> Vec<Fault> {
         let ports = self.risk_of_client_ports().into_iter().chain(self.risk_of_peer_ports());
-        ports.chain(self.risk_of_queries()).chain(self.ignored_variables.iter().cloned()).collect()
+        let others = self.risk_of_queries().into_iter().chain(self.risk_of_one_ack());
+        ports.chain(others).chain(self.ignored_variables.iter().cloned()).collect()
+    }
+
+    fn risk_of_one_ack(&self) -> Option<Fault> {
+        let member = self.role.member().filter(|member| member.min_acks == 1 && member.copies > 1)?;
+        let has_peers = !member.join.is_empty() || member.discover.is_some();
+        let syncs_always = self.appendonly && self.parameters.iter().any(|it| it.is("appendfsync", "always"));
+        let problem = "a failover can still lose an acknowledged write, because only the owner's disk must have it";
+        (has_peers && syncs_always).then(|| Fault::unplaced("--appendfsync", problem, "set --min-acks 2"))
     }
 
     fn risk_of_queries(&self) -> Option<Fault> {

@@ -34,6 +34,14 @@ pub(super) static PARAMETERS: &[Setting] = &[
         "The most values of unpack in a script; 8000 as in Redis, or 0 for a million",
     ),
     of_data("stop-writes-on-bgsave-error", "BOOL", "no", "Refuse commands that add data while periodic saves fail"),
+    of_log("appendfsync", "WHEN", "everysec", "When the append-only log is synced: always, everysec or no"),
+    of_log(
+        "auto-aof-rewrite-percentage",
+        "PERCENT",
+        "100",
+        "Compact the log at this share of its snapshot; 0 for never",
+    ),
+    of_log("auto-aof-rewrite-min-size", "SIZE", "64mb", "A shorter log is not compacted"),
     of_data("compress-over", "SIZE", "0", "Compress strings that are longer than this and than 1kb; 0 for none"),
     of_data("maxmemory-samples", "COUNT", "5", "Entries that a sampling eviction policy compares"),
     of_data("lfu-log-factor", "NUMBER", "10", "With a higher factor, an LFU counter needs more hits to rise"),
@@ -60,6 +68,10 @@ const fn row(name: &'static str, value: &'static str, default: &'static str, hel
 
 const fn of_data(name: &'static str, value: &'static str, default: &'static str, help: &'static str) -> Setting {
     row(name, value, default, help).of_nodes(NO_DATA)
+}
+
+const fn of_log(name: &'static str, value: &'static str, default: &'static str, help: &'static str) -> Setting {
+    Setting::new(Topic::Snapshots, name, value, default, help).of_nodes(NO_DATA)
 }
 
 /// The values of the parameters that the configuration names.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use super::parse;
 use super::reader::{Complaint, SettingsReader};
+use super::setting::Setting;
 
 impl SettingsReader<'_> {
     pub(super) fn port_offset(&mut self) -> u16 {
@@ -40,6 +41,21 @@ impl SettingsReader<'_> {
             return None;
         }
         Some(interval)
+    }
+
+    /// The log needs a data directory, and the records that only a member of a cluster makes.
+    pub(super) fn appendonly(&mut self, is_member: bool) -> bool {
+        let complaint = match (self.value("appendonly", parse::switch), self.data_dir(), is_member) {
+            (false, ..) => return false,
+            (true, Some(_), true) => return true,
+            _ if self.command_line.task.is_command() || !self.command_line.task.has(Setting::named("appendonly")) => {
+                return false;
+            }
+            (true, None, _) => Complaint::new("the append-only log needs a data directory", "set --data-dir"),
+            (true, _, false) => Complaint::new("the append-only log needs a peer port", "leave out `--peer-port off`"),
+        };
+        self.refuse("appendonly", complaint);
+        false
     }
 
     fn moved(&mut self, port: u16) -> u16 {

@@ -72,7 +72,7 @@ static SETTINGS: &[Setting] = &[
         "data-dir",
         "DIR",
         "./forebay-data",
-        "The directory for the node's identity, the cluster's Raft log, pending writes and the snapshot; keep it across restarts",
+        "The directory for the node's identity, the cluster's Raft log, pending writes, the snapshot and its log; keep it across restarts",
     )
     .of_nodes(NO_DATA),
     Setting::new(
@@ -81,6 +81,14 @@ static SETTINGS: &[Setting] = &[
         "TIME",
         "off",
         "Save a snapshot in the data directory at this interval and at a shutdown, so that keys survive a restart",
+    )
+    .of_nodes(NO_DATA),
+    Setting::new(
+        Topic::Snapshots,
+        "appendonly",
+        "BOOL",
+        "no",
+        "Log each write in the data directory, so that keys survive a crash of all nodes",
     )
     .of_nodes(NO_DATA),
     Setting::new(
@@ -674,7 +682,7 @@ static SETTINGS: &[Setting] = &[
         "grace",
         "TIME",
         "30s",
-        "How long a shutdown waits for connections to end, before it closes them",
+        "How long a shutdown waits until other nodes have its keys, and until connections end",
     ),
     Setting::new(
         Topic::Running,

@@ -42,6 +42,7 @@ use crate::core::member::Cluster;
 use crate::core::roles::{Role, Roles};
 use crate::core::settings::Settings;
 use crate::engine::Engine;
+use crate::engine::replica_host::ReplicationHost;
 use crate::front::tls::ClientTls;
 use crate::front::{http, peer, resp};
 use crate::keyspace::snapshot;
@@ -132,7 +133,7 @@ impl App {
                 groups::key_types::find_at_start(&node.cache).await;
             }
             if node.cluster.is_none() {
-                snapshot::load::load_alone(&node.snapshots).await;
+                snapshot::load::load_alone(&node.snapshots, &(Arc::new(ReplicationHost::new(node.clone())) as _)).await;
                 groups::held::hold_contested(&node.cache).await;
             }
             tracking::watch(&node.tracking);
@@ -339,10 +340,9 @@ fn with_topics(core: Arc<Core>, config: &Config, origin: Option<Arc<Origin>>, op
     );
     let cache = Arc::new(Cache::new(core.clone(), pubsub.clone(), Box::new(open.clone()), origin, groups));
     let upkeep = Arc::new(Upkeep::new(core.clone(), clients.clone(), pubsub.clone(), tracking.clone(), cache.clone()));
-    let path = config.identity.data_dir.as_ref().map(|directory| directory.join(snapshot::FILE));
+    let (directory, saves) = (config.identity.data_dir.as_deref(), (config.save, config.appendonly));
     let snapshots =
-        Snapshots::new(core.clone(), cache.clone(), Arc::clone(&scripts), path, config.save, config.restore_wait)
-            .into();
+        Snapshots::new(core.clone(), cache.clone(), Arc::clone(&scripts), directory, saves, config.restore_wait).into();
     let writes = Arc::new(Writes::new(core.clone(), cache.clone(), upkeep.clone(), open));
     Node { core, clients, users, waiting, pubsub, tracking, scripts, cache, upkeep, snapshots, exports, writes, census }
 }

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use forebay_cluster::files::{DAMAGED, DIRECTORY_MODE, FILE_MODE};
 use forebay_cluster::membership::{LOG_FILE, SAVED_GROUPS};
-use forebay_journal::dead_letters;
+use forebay_journal::{dead_letters, segments};
 use tracing::warn;
 
 use crate::keyspace::snapshot;
@@ -22,8 +22,8 @@ pub const NODE_ID_FILE: &str = "node-id";
 pub const RELEASE_FILE: &str = "release";
 
 /// The name of each file of a node is one of these, with or without suffixes.
-const NAMES: [&str; 6] =
-    [NODE_ID_FILE, RELEASE_FILE, LOG_FILE, forebay_journal::FILE, dead_letters::FILE, snapshot::FILE];
+const NAMES: [&str; 7] =
+    [NODE_ID_FILE, RELEASE_FILE, LOG_FILE, forebay_journal::FILE, dead_letters::FILE, snapshot::FILE, segments::FILE];
 
 /// The root of a volume has this directory, and is not shared because of it.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -98,7 +98,13 @@ fn is_ours(name: &str) -> bool {
             || has_time(suffix, SAVED_GROUPS)
     };
     let are_suffixes = |rest: &str| rest.strip_prefix('.').is_some_and(|rest| rest.split('.').all(is_suffix));
-    NAMES.iter().filter_map(|ours| name.strip_prefix(ours)).any(|rest| rest.is_empty() || are_suffixes(rest))
+    let behind_number = name.strip_prefix(segments::FILE).and_then(|rest| rest.strip_prefix('.'));
+    let behind_number = behind_number.map(|rest| rest.trim_start_matches(|it: char| it.is_ascii_digit()));
+    NAMES
+        .iter()
+        .filter_map(|ours| name.strip_prefix(ours))
+        .chain(behind_number)
+        .any(|rest| rest.is_empty() || are_suffixes(rest))
 }
 
 /// True for `LABEL-TIME`.

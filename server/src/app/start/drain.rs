@@ -22,6 +22,7 @@ use futures_util::future::BoxFuture;
 use tracing::{info, warn};
 
 use super::app::App;
+use super::leave;
 use crate::base::stall;
 use crate::cache::feed::footprint::remove_at_the_end;
 use crate::engine::Engine;
@@ -45,38 +46,32 @@ const BUSY: Duration = Duration::from_millis(500);
 /// Time between two searches for connections to close.
 const SEARCH: Duration = Duration::from_millis(50);
 
-/// Time until other nodes know that this node owns no slots any more. They learn it with the Raft
-/// leader's next heartbeat. Until then, some of them forward requests to this node, and it replies
-/// that the slot has moved.
-const TOPOLOGY_DELAY: Duration = Duration::from_millis(250);
-
 /// Time for connections to notice that they were killed. They check whenever they wait for
 /// something.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Time for other nodes to become owners of this node's slots.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The shutdown waits for the Raft log to close, and then for the loads from the database to end.
 /// Each of the two waits lasts at most this long.
 const LOADS_END: Duration = Duration::from_secs(1);
 
 impl App {
-    /// Hands this node's slots to other nodes, and then shuts down. `grace` begins after the
-    /// handover. Connections that are still open at the end of `grace`, or when `hurry` completes,
-    /// are cut. Meanwhile `/health` answers 503. HTTP is served until the last RESP connection has
-    /// closed. The result is false if the last snapshot was not saved.
+    /// Hands this node's slots to other nodes, and then shuts down. The handover and the connections
+    /// share `grace`, except the handover's first seconds. Connections that are still open at its end,
+    /// or when `hurry` completes, are cut. Meanwhile `/health` answers 503. HTTP is served until the
+    /// last RESP connection has closed. The result is false if keys are lost, or were not saved.
     pub fn drain<'h>(self, grace: Duration, hurry: BoxFuture<'h, ()>) -> BoxFuture<'h, bool> {
         // Shared, because `end` waits for it again, even if it has completed here.
         let hurry = hurry.shared();
         async move {
-            let node = self.node().clone();
+            let (node, began) = (self.node().clone(), Instant::now());
             node.gates.drain();
             tokio::select! {
-                () = leave(&node) => {}
+                () = leave::hand_over(&node, grace) => {}
                 () = hurry.clone() => {}
             }
-            self.end(grace, hurry.boxed()).await
+            let leaves_all_keys = stall::is_on() || leave::leaves_all_keys(&node);
+            let used = began.elapsed().saturating_sub(leave::LEAST_TIME);
+            self.end(grace.saturating_sub(used), hurry.boxed()).await && leaves_all_keys
         }
         .boxed()
     }
@@ -99,11 +94,11 @@ impl App {
             // not wait for them.
             warn!(connections = node.clients.len(), "killed connections have not ended, so the shutdown is cut short");
             if stall::is_on() {
-                return schedule::give_up_the_last_save(&node.snapshots);
+                return schedule::give_up_the_last_save(&node.snapshots).await;
             }
             schedule::before_the_end(&node.snapshots).await;
             self.tasks.shutdown().await;
-            return schedule::save_at_the_end(&node.snapshots).await;
+            return schedule::save_at_the_end(&node.snapshots, &self.engine.host()).await;
         }
         self.http.stop().await;
         node.pubsub.channels.delivered().await;
@@ -119,12 +114,12 @@ impl App {
             // Without this report, the slots' owners would still wait for its acknowledgements.
             member.membership.report_end().await;
         }
-        let is_saved = schedule::save_at_the_end(&node.snapshots).await;
+        let is_saved = schedule::save_at_the_end(&node.snapshots, &self.engine.host()).await;
         release(&self.engine, self.threads).await;
         is_saved
     }
 
-    /// Stops the node as a crash would, for `forebay demo`. It hands nothing over, and the other
+    /// Stops the node as a crash would. It hands nothing over, and the other
     /// nodes have to notice its silence.
     pub(crate) async fn crash(mut self) {
         self.closing.cancel();
@@ -155,29 +150,6 @@ async fn release(engine: &Engine, threads: Threads) {
         warn!("the wait for the worker threads has failed");
     }
     info!("ended");
-}
-
-/// Makes replicas the owners of this node's slots, so that clients miss no key.
-async fn leave(node: &Node) {
-    let Some(member) = node.member() else { return };
-    if !node.topology.load().has_heir() {
-        return;
-    }
-    let mut changes = node.changes.subscribe();
-    let left = async {
-        member.membership.leave().await;
-        let owns_nothing = |_: &u64| (0..SLOT_COUNT).all(|slot| !node.topology.load().is_here(slot));
-        let _gone = changes.wait_for(owns_nothing).await;
-    };
-    match tokio::time::timeout(LEAVE_TIMEOUT, left).await {
-        Ok(()) => {
-            info!("other nodes own this node's slots now");
-            tokio::time::sleep(TOPOLOGY_DELAY).await;
-        }
-        Err(_) => warn!(
-            "some slots of this node could not be handed to other nodes in time. Slots without a replica need `forebay cluster drain` first"
-        ),
-    }
 }
 
 /// Ends each connection when its client waits for no reply, and returns when the last one has

@@ -220,7 +220,9 @@ fn start_tasks(node: &Node, is_alone: bool, tasks: &mut Tasks) {
 
     let member = &(node.clone(), Arc::clone(membership));
     tasks.keep("replica-positions", member, |(node, membership)| duties::report(node, membership));
-    tasks.keep("snapshot-offers", member, |(node, membership)| restore::offer(node.snapshots, membership));
+    tasks.keep("snapshot-offers", &(member.clone(), Arc::clone(&host)), |((node, membership), host)| {
+        restore::offer(node.snapshots, host, membership)
+    });
     tasks.keep("restore-wait", member, |(node, membership)| restore::give_up(node.snapshots, membership));
     tasks.keep("complete-replicas", &(Arc::clone(replication), Arc::clone(membership)), |(replication, membership)| {
         replication::propose_complete_replicas(replication, membership)

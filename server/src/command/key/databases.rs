@@ -90,7 +90,7 @@ fn flush(call: &mut Call<'_>, db: Option<u16>) -> Result<Flow, CommandError> {
     }
     if let Some(member) = call.node.member() {
         call.session.by_lease = true;
-        if !recorded.is_empty() {
+        if recorded.is_awaited() {
             call.session.wrote_here(member, &recorded, false);
         }
         call.session.await_all_older_copies(member);
@@ -119,7 +119,11 @@ fn swapdb(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.int(1).map_err(|_| CommandError::text("ERR invalid first DB index"))?;
     call.int(2).map_err(|_| CommandError::text("ERR invalid second DB index"))?;
     let (first, second) = (call.database(1)?, call.database(2)?);
-    call.node.store.swap(first, second);
+    let log = call.node.snapshots.active_log();
+    call.node.store.swap_and(first, second, &|| log.into_iter().for_each(|log| log.note_gap()));
+    if log.is_some_and(|log| log.delays_replies()) {
+        call.session.await_disks();
+    }
     [first, second].into_iter().for_each(|db| wake_waiting(call, db));
     tracking::flushed(&call.node.tracking);
     call.reply.ok();

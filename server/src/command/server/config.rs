@@ -240,6 +240,10 @@ impl ParameterValue {
         Ok(ParameterValue { name, value: kind.parse(text).map_err(|refusal| refusal.to_string())? })
     }
 
+    pub(crate) fn is(&self, name: &str, value: &str) -> bool {
+        self.name == name && self.value.to_string() == value
+    }
+
     pub(crate) fn apply(&self, node: &Node) {
         let parameter = parameters::find(self.name.as_bytes());
         let written = parameter.map(|parameter| parameter.write(node, EntryPort::Open, &self.value));

@@ -34,7 +34,10 @@ pub(crate) static TABLE: &[Spec] = &[
     Spec::new("waitaof", 4, Flags::IN_SCRIPTS, Categories::CONNECTION.union(Categories::BLOCKING))
         .on_node(waitaof)
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
-        .differs("No node has such a file, so `numlocal` must be 0, and the reply is `[0, 0]` without a wait.")
+        .differs(
+            "`numlocal` is about the keys' owners. Syncs at once, with any `appendfsync`. Without `--appendonly`, \
+             and in scripts and transactions, the reply is `[0, 0]` without a wait.",
+        )
         .docs(
             "generic",
             "7.2.0",
@@ -46,14 +49,18 @@ pub(crate) static TABLE: &[Spec] = &[
 
 fn wait(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let wanted = usize::try_from(call.integer(1)?).unwrap_or_default();
-    Ok(Flow::Errand(Errand::Replicas(ReplicaWait { wanted, limit: call.time_limit(2)? })))
+    Ok(Flow::Errand(Errand::Replicas(ReplicaWait { wanted, limit: call.time_limit(2)?, needs_local: false })))
 }
 
 fn waitaof(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let local = call.integer_within(1, 0..=1)?;
-    call.count(2, "ERR value is out of range, must be positive")?;
-    call.time_limit(3)?;
-    if local > 0 {
+    let needs_local = call.integer_within(1, 0..=1)? > 0;
+    let wanted = call.count(2, "ERR value is out of range, must be positive")?;
+    let limit = call.time_limit(3)?;
+    let may_have_log = call.node.snapshots.active_log().is_some() || call.node.is_frontend();
+    if may_have_log && !call.session.run.is_in_script && !call.session.run.is_in_exec {
+        return Ok(Flow::Errand(Errand::Logs(ReplicaWait { wanted, limit, needs_local })));
+    }
+    if needs_local && !may_have_log {
         return Err(CommandError::text("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."));
     }
     call.reply.array(2);

@@ -1,4 +1,4 @@
-//! SAVE, BGSAVE and LASTSAVE.
+//! SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE.
 
 use crate::base::error::CommandError;
 use crate::command::call::spec::{Categories, Flags, Merge, Spec};
@@ -8,6 +8,11 @@ use crate::keyspace::snapshot::save::SaveError;
 const SAVES: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING);
 
 pub(crate) static TABLE: &[Spec] = &[
+    Spec::new("bgrewriteaof", 1, SAVES, Categories::empty())
+        .on_node(bgrewriteaof)
+        .everywhere(Merge::AllOk)
+        .differs("The same as `BGSAVE`, because each snapshot replaces the log so far.")
+        .docs("server", "1.0.0", "O(1)", "Begins to compact the append-only log.", ""),
     Spec::new("bgsave", -1, SAVES, Categories::empty())
         .on_node(bgsave)
         .everywhere(Merge::AllOk)
@@ -30,6 +35,13 @@ pub(crate) static TABLE: &[Spec] = &[
         .differs("At port 6379, all nodes save. Only the calling client waits.")
         .docs("server", "1.0.0", "O(N), N being the number of keys", "Saves a snapshot, and waits for its end.", ""),
 ];
+
+fn bgrewriteaof(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    require_directory(call)?;
+    call.node.snapshots.request();
+    call.reply.simple("Background append only file rewriting started");
+    Ok(Flow::Continue)
+}
 
 fn bgsave(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if call.args.len() > 2 || call.args.len() == 2 && !call.is(1, "SCHEDULE") {

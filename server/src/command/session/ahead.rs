@@ -73,6 +73,13 @@ impl Ahead {
         self.bundles.push(Bundle { to, state: call.map_or_else(alone, BundleState::Waiting) });
     }
 
+    /// The bytes of the replies that wait for their turn.
+    pub(crate) fn held_bytes(&self) -> usize {
+        let bytes =
+            |bundle: &Bundle| if let BundleState::Answered(answers) = &bundle.state { answers.len() } else { 0 };
+        self.read.len() + self.bundles.iter().map(bytes).sum::<usize>()
+    }
+
     /// True if any bundle is still unanswered.
     pub(crate) fn has_awaited(&self) -> bool {
         self.bundles.iter().any(|bundle| matches!(bundle.state, BundleState::Waiting(_)))

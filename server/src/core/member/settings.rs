@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use forebay_cluster::ClusterState;
 use forebay_cluster::membership::NODE_TIMEOUT;
+pub use forebay_cluster::state::{APPEND_ONLY, MIN_ACKS};
 
 pub const PRESET: &str = "preset";
 /// Frontends read it. Nodes may differ in it, because it concerns only their own clients.
 pub const ON_UNSURE: &str = "on-unsure";
-pub const MIN_ACKS: &str = "min-acks";
+pub const APPEND_FSYNC: &str = "appendfsync";
 pub const POLICY: &str = "maxmemory-policy";
 pub const LAST_COPY_WAIT: &str = "last-copy-wait";
 pub const DATABASES: &str = "databases";
@@ -25,9 +26,11 @@ pub const KEYS: &str = "keys";
 pub const UNSET: &str = "none";
 
 /// Each compared setting, with the effect of a difference.
-const COMPARED: [(&str, &str); 9] = [
+const COMPARED: [(&str, &str); 11] = [
     (PRESET, "clients get other guarantees after a failover"),
     (MIN_ACKS, "a write is only as safe as its key's owner demands"),
+    (APPEND_ONLY, "a write is on fewer disks than --min-acks"),
+    (APPEND_FSYNC, "a write is synced only as its key's owner demands"),
     (POLICY, "a full node can evict keys that the others would keep"),
     (NODE_TIMEOUT, "a failover takes the longest time"),
     (LAST_COPY_WAIT, "the value of the Raft leader applies"),

@@ -49,6 +49,7 @@ impl<S: AsyncWrite + ClientSocket + Unpin> Pending<'_, S> {
                 return Poll::Pending;
             }
             if stream.has_ended() {
+                client.has_left.store(true, Relaxed);
                 client.unblock(Unblocked::AsTimeout);
             }
             if let Poll::Ready(done) = request.as_mut().poll(context) {

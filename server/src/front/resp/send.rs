@@ -139,8 +139,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
             if left == 0 || !reply.has_remaining() {
                 return Poll::Ready(Ok(()));
             }
-            let unsent = &self.session.client.unsent;
-            unsent.stalled(reply.len(), self.engine.node().clock.unix_millis());
+            let forwarded = self.session.ahead.as_ref().map_or(0, |ahead| ahead.held_bytes());
+            let (unsent, bytes) = (&self.session.client.unsent, reply.len() + forwarded);
+            if forwarded > 0 && self.engine.node().settings.output_limits.forbid(bytes) {
+                debug!(id = self.session.client.id, unsent = bytes, "a client exceeded client-output-buffer-limit");
+                reply.clear();
+                return Poll::Ready(Err(End::Unanswered));
+            }
+            unsent.stalled(bytes, self.engine.node().clock.unix_millis());
             if written > 0 {
                 unsent.moved();
             }

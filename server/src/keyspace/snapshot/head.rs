@@ -6,6 +6,7 @@
 //! | `forebay-cluster` | the cluster's id, if a member has written the file |
 //! | `forebay-positions` | for each of the 16,384 slots, epoch and sequence as varints |
 //! | `forebay-libraries` | the functions as the cluster stores them. They also follow in Redis' form |
+//! | `forebay-log` | the first segment of the append-only log, a space, and the time in milliseconds |
 
 use std::fs::File;
 use std::io;
@@ -16,12 +17,14 @@ use forebay_cluster::{Release, SLOT_COUNT, levels};
 use forebay_rdb::{RdbError, RdbItem, RdbReader, write};
 use prost::encoding::{decode_varint, encode_varint};
 
-use super::FileHead;
+use super::{FileHead, LogStart};
+use crate::replication::aof::replay::ReplayError;
 
 const FORMAT: &[u8] = b"forebay-format";
 const CLUSTER: &[u8] = b"forebay-cluster";
 const POSITIONS: &[u8] = b"forebay-positions";
 const LIBRARIES: &[u8] = b"forebay-libraries";
+const LOG: &[u8] = b"forebay-log";
 
 /// The position of data that no owner of this cluster has written. Every owner's is higher.
 pub(super) const FOREIGN: Position = Position { epoch: 0, sequence: 1 };
@@ -33,6 +36,8 @@ pub(super) enum Unreadable {
     Rdb(#[from] RdbError),
     #[error(transparent)]
     Io(#[from] io::Error),
+    #[error(transparent)]
+    Log(#[from] ReplayError),
     #[error("it is too new: it needs version {0} or later")]
     Newer(Release),
     #[error("it is damaged: its field {0} is not valid")]
@@ -52,7 +57,8 @@ pub(super) fn read(path: &Path) -> Result<Option<FileHead>, Unreadable> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => RdbReader::new(file?)?,
     };
-    let mut head = FileHead { cluster: None, positions: vec![FOREIGN; SLOT_COUNT.into()], libraries: String::new() };
+    let mut head =
+        FileHead { cluster: None, positions: vec![FOREIGN; SLOT_COUNT.into()], libraries: String::new(), log: None };
     while let Some(RdbItem::Aux { name, value }) = reader.next_item()? {
         let invalid = || Unreadable::Field(name.escape_ascii().to_string());
         let text = || str::from_utf8(value).map_err(|_| invalid());
@@ -62,6 +68,7 @@ pub(super) fn read(path: &Path) -> Result<Option<FileHead>, Unreadable> {
             }
             CLUSTER => head.cluster = Some(ClusterId::parse(text()?).map_err(|_| invalid())?),
             POSITIONS => head.positions = read_positions(value).ok_or_else(invalid)?,
+            LOG => head.log = Some(read_log_start(text()?).ok_or_else(invalid)?),
             LIBRARIES => head.libraries = text()?.to_owned(),
             _ => {}
         }
@@ -70,7 +77,12 @@ pub(super) fn read(path: &Path) -> Result<Option<FileHead>, Unreadable> {
 }
 
 pub(super) fn write(head: &FileHead, out: &mut Vec<u8>) {
-    write::aux(out, FORMAT, levels::SNAPSHOT_FILES.to_string().as_bytes());
+    // An earlier release would ignore the log, and silently start with older keys.
+    let format = if head.log.is_some() { levels::APPEND_ONLY_LOG } else { levels::SNAPSHOT_FILES };
+    write::aux(out, FORMAT, format.to_string().as_bytes());
+    if let Some(LogStart { segment, saved_at }) = head.log {
+        write::aux(out, LOG, format!("{segment} {saved_at}").as_bytes());
+    }
     if let Some(cluster) = head.cluster {
         write::aux(out, CLUSTER, cluster.to_string().as_bytes());
     }
@@ -80,6 +92,12 @@ pub(super) fn write(head: &FileHead, out: &mut Vec<u8>) {
     }
     write::aux(out, POSITIONS, &positions);
     write::aux(out, LIBRARIES, head.libraries.as_bytes());
+}
+
+fn read_log_start(text: &str) -> Option<LogStart> {
+    let (segment, saved_at) = text.split_once(' ')?;
+    let segment = segment.parse().ok().filter(|segment| *segment <= i64::MAX as u64)?;
+    Some(LogStart { segment, saved_at: saved_at.parse().ok()? })
 }
 
 fn read_positions(mut bytes: &[u8]) -> Option<Vec<Position>> {

@@ -1,23 +1,23 @@
-//! Reads slots from the snapshot file. This blocks, so it runs on a thread of its own.
+//! Decides which slots come from the snapshot and its append-only log, and what becomes of files that
+//! cannot be used. Reading blocks, so it runs on a thread of its own.
 
 use std::fs;
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use bytes::Bytes;
 use forebay_cluster::state::{ClusterState, Position, SlotSet, SnapshotMark};
-use forebay_cluster::{SLOT_COUNT, files, slot_of};
-use forebay_origin::shown_key;
-use forebay_rdb::{RdbItem, RdbReader};
+use forebay_cluster::{SLOT_COUNT, files};
+use forebay_journal::segments;
 use tracing::{error, info, warn};
 
 use super::head::{FOREIGN, Unreadable};
-use super::{Snapshots, UNUSED, belongs_to_the_database, head, names};
+use super::reader::{Contents, Reader};
+use super::{Snapshots, UNUSED, head};
 use crate::base::memory;
 use crate::redis::scripts;
+use crate::replication::Host;
 
 /// The file of a full node may exceed its memory limit by one part in this many.
 const TOLERATED_EXCESS: u64 = 32;
@@ -35,12 +35,25 @@ pub fn open(snapshots: &Snapshots) {
         Ok(head) => *snapshots.file.lock() = head.map(Arc::new),
         Err(problem) => set_aside_damaged(snapshots, path, &problem),
     }
+    open_log(snapshots, path);
+}
+
+/// Checks the append-only log that continues the snapshot, and keeps any other aside.
+fn open_log(snapshots: &Snapshots, path: &Path) {
+    let (Some(log), head) = (&snapshots.log, snapshots.file.lock().clone()) else { return };
+    match head.and_then(|head| head.log) {
+        Some(start) if log.recover(start.segment, path.metadata().map_or(0, |it| it.len())) => {
+            snapshots.damaged.fetch_add(1, Relaxed);
+        }
+        Some(_) => {}
+        None => set_aside_log(snapshots),
+    }
 }
 
 /// Loads the whole file into a node without a cluster.
-pub async fn load_alone(snapshots: &Arc<Snapshots>) {
+pub async fn load_alone(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>) {
     let Some(head) = snapshots.file.lock().clone() else { return };
-    if load(snapshots, (0..SLOT_COUNT).map(|slot| (slot, FOREIGN)).collect()).await {
+    if load(snapshots, host, (0..SLOT_COUNT).collect(), Source::Foreign).await {
         scripts::take(&snapshots.scripts, 1, &head.libraries);
     }
 }
@@ -48,7 +61,7 @@ pub async fn load_alone(snapshots: &Arc<Snapshots>) {
 /// Decides about a file that the cluster does not wait for, such as a backup from another cluster.
 /// A node that has no peers loads it, and other nodes keep it aside. Call it before the node's
 /// first roles are set.
-pub async fn adopt(snapshots: &Arc<Snapshots>, state: &ClusterState, has_no_peers: bool) {
+pub async fn adopt(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>, state: &ClusterState, has_no_peers: bool) {
     let (Some(member), Some(head)) = (snapshots.core.member(), snapshots.file.lock().clone()) else { return };
     let is_own = head.cluster == Some(state.cluster());
     if is_own && state.snapshot_mark(&snapshots.core.identity.node_id) != SnapshotMark::None {
@@ -57,8 +70,7 @@ pub async fn adopt(snapshots: &Arc<Snapshots>, state: &ClusterState, has_no_peer
     if !has_no_peers || state.members().nth(1).is_some() {
         return set_aside_unused(snapshots, "this cluster does not know it");
     }
-    let slots = (0..SLOT_COUNT).filter(|slot| head.has(*slot)).map(|slot| (slot, FOREIGN));
-    if !load(snapshots, slots.collect()).await {
+    if !load(snapshots, host, (0..SLOT_COUNT).collect(), Source::Foreign).await {
         return;
     }
     if let Some(change) = scripts::agree_on_first(state, &head.libraries)
@@ -67,134 +79,83 @@ pub async fn adopt(snapshots: &Arc<Snapshots>, state: &ClusterState, has_no_peer
         error!(%error, "the functions of the snapshot were not loaded: load them again");
     }
     // Once other nodes have joined, only a file of this cluster is used.
-    if snapshots.interval.is_some() {
+    if let Some(log) = snapshots.active_log() {
+        log.note_gap();
+    } else if snapshots.interval.is_some() {
         snapshots.request();
     }
 }
 
-/// Loads those of the lost slots for which the file is newer than this node's memory.
-pub async fn load_lost(snapshots: &Arc<Snapshots>, lost: &[u16]) {
-    let head = snapshots.file.lock().clone();
-    if let Some(head) =
-        head.filter(|head| snapshots.core.member().is_some_and(|member| member.membership.cluster() == head.cluster))
-    {
-        load(snapshots, lost.iter().map(|slot| (*slot, head.positions[usize::from(*slot)])).collect()).await;
+/// Loads those of the lost slots for which the disk is newer than this node's memory.
+pub async fn load_lost(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>, lost: &[u16]) {
+    let (head, member) = (snapshots.file.lock().clone(), snapshots.core.member());
+    if head.zip(member).is_some_and(|(head, member)| member.membership.cluster() == head.cluster) {
+        load(snapshots, host, lost.iter().copied().collect(), Source::Own).await;
     }
 }
 
-/// Loads slots, which then have these positions. False if the file is damaged.
-async fn load(snapshots: &Arc<Snapshots>, slots: Vec<(u16, Position)>) -> bool {
-    let snapshots = Arc::clone(snapshots);
+/// Tells whether the positions in the files count in this cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Own,
+    Foreign,
+}
+
+/// Loads those of the slots that the files have. False if they are damaged.
+async fn load(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>, slots: SlotSet, source: Source) -> bool {
+    let (snapshots, host) = (Arc::clone(snapshots), Arc::clone(host));
     // After a panic, the slots would have only some of their keys.
-    let loading = move || forebay_tasks::essential_blocking("restore", || load_here(&snapshots, slots));
+    let loading =
+        move || forebay_tasks::essential_blocking("restore", || load_here(&snapshots, &*host, &slots, source));
     forebay_platform::spawn_blocking(loading).await.unwrap_or_default()
 }
 
-fn load_here(snapshots: &Snapshots, mut slots: Vec<(u16, Position)>) -> bool {
-    let (Some(path), began) = (&snapshots.path, Instant::now()) else { return false };
-    let _alone = snapshots.in_use.lock();
+fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: Source) -> bool {
+    let (_alone, began) = (snapshots.in_use.lock(), Instant::now());
+    let (Some(path), Some(head)) = (&snapshots.path, snapshots.file.lock().clone()) else { return false };
     let replication = snapshots.core.member().map(|member| &member.replication);
     let lock = |slot| snapshots.core.store.lock(slot, snapshots.core.clock.unix_millis());
-    slots.retain(|(slot, saved)| replication.is_none_or(|it| it.begin_restore(&mut lock(*slot), *slot, *saved)));
+    let in_cluster = |position: Position| if source == Source::Own { position.max(FOREIGN) } else { FOREIGN };
+    // The log follows this node's memory, so it is never newer than a slot that is still there.
+    let saved = |slot: u16| in_cluster(head.positions[usize::from(slot)]);
+    let begins = |slot: &u16| replication.is_none_or(|it| it.begin_restore(&mut lock(*slot), *slot, saved(*slot)));
+    let slots: SlotSet = slots.iter().filter(|slot| snapshots.may_have(&head, *slot)).filter(begins).collect();
     if slots.is_empty() {
         return true;
     }
     info!(slots = slots.len(), "loading the snapshot {}", path.display());
-    snapshots.is_loading.store(true, Relaxed);
-    let evicted = snapshots.core.store.counters().evicted_persistent;
-    let result = read(snapshots, path, &slots.iter().map(|(slot, _)| *slot).collect());
-    for (slot, saved) in slots {
+    snapshots.core.gates.is_restoring.store(true, Relaxed);
+    let before = snapshots.core.store.counters();
+    let result = Reader::new(snapshots, &head, &slots).read(path, host);
+    let after = snapshots.core.store.counters();
+    for slot in slots.iter() {
+        let contents = result.as_ref().ok().filter(|it| it.positions[usize::from(slot)] != Position::default());
+        let position = contents.map(|contents| in_cluster(contents.positions[usize::from(slot)]));
+        let is_logged = after.evicted == before.evicted && contents.is_some_and(|it| it.logged.contains(slot));
         match replication {
-            Some(replication) => replication.end_restore(&mut lock(slot), slot, result.is_ok().then_some(saved)),
-            None if result.is_err() => lock(slot).forget_slot(slot),
+            Some(replication) => replication.end_restore(&mut lock(slot), slot, position, is_logged),
+            None if position.is_none() => lock(slot).forget_slot(slot),
             None => {}
         }
     }
-    snapshots.is_loading.store(false, Relaxed);
-    let Ok(Contents { keys, expired, names }) =
+    snapshots.core.gates.is_restoring.store(false, Relaxed);
+    let Ok(Contents { keys, expired, changes, names, .. }) =
         result.inspect_err(|problem| set_aside_damaged(snapshots, path, problem))
     else {
         return false;
     };
-    info!(keys, expired, names = names.len(), took = ?began.elapsed(), "loaded the snapshot");
+    info!(keys, expired, changes, names = names.len(), took = ?began.elapsed(), "loaded the snapshot");
     let is_exceeded = |budget| memory::used() > budget + budget / TOLERATED_EXCESS;
     if snapshots.core.settings.memory_budget().is_some_and(is_exceeded)
-        || snapshots.core.store.counters().evicted_persistent > evicted
+        || after.evicted_persistent > before.evicted_persistent
     {
         keep_oversized(path);
     }
     snapshots.loaded_keys.fetch_add(keys, Relaxed);
     snapshots.expired_keys.fetch_add(expired, Relaxed);
     snapshots.names.lock().extend(names);
-    let changes = snapshots.core.store.counters().changes;
-    snapshots.status.send_modify(|status| status.changes = changes);
+    snapshots.status.send_modify(|status| status.changes = after.changes);
     true
-}
-
-/// The numbers of keys in the wanted slots of a file, and the names of their loaded keys.
-#[derive(Default)]
-struct Contents {
-    keys: u64,
-    expired: u64,
-    names: Vec<Bytes>,
-}
-
-fn read(snapshots: &Snapshots, path: &Path, wanted: &SlotSet) -> Result<Contents, Unreadable> {
-    let (mut reader, mut contents) = (RdbReader::new(File::open(path)?)?, Contents::default());
-    let (store, now, member) = (&snapshots.core.store, snapshots.core.clock.unix_millis(), snapshots.core.member());
-    reader.build_for(store);
-    let groups = snapshots.cache.origin.as_ref().map(|origin| origin.groups());
-    let cluster = member.and_then(|member| member.membership.cluster());
-    let is_own = snapshots.file.lock().as_ref().is_some_and(|head| head.cluster == cluster);
-    let may_hold = is_own && snapshots.core.may_hold_tables();
-    let mut lacks_functions = snapshots.file.lock().as_ref().is_some_and(|head| head.libraries.is_empty());
-    while let Some(item) = reader.next_item()? {
-        match item {
-            RdbItem::Key { db, .. } if db >= store.databases() => {
-                return Err(Unreadable::Database { db, databases: store.databases() });
-            }
-            RdbItem::Key { db, key, deadline, value } => {
-                let slot = slot_of(key);
-                if !wanted.contains(slot) {
-                    continue;
-                }
-                if deadline.is_some_and(|deadline| deadline <= now) {
-                    contents.expired += 1;
-                    continue;
-                }
-                // The groups may have changed since the save.
-                if let Some(groups) = groups.as_ref().filter(|it| belongs_to_the_database(snapshots, it, db, key)) {
-                    let Some(table) = groups.rules_of(key).filter(|it| may_hold && it.group.is_of_table) else {
-                        continue;
-                    };
-                    snapshots
-                        .cache
-                        .groups
-                        .contested
-                        .lock()
-                        .entry(table.group.name.clone())
-                        .or_insert_with(|| shown_key(key));
-                }
-                let mut keyspace = store.lock(slot, now);
-                if member.is_none_or(|member| member.replication.is_being_restored(slot)) {
-                    value.move_to(&mut keyspace, &store.key(db, slot, key), deadline);
-                    contents.keys += 1;
-                }
-            }
-            RdbItem::Aux { name: names::FIELD, value } => {
-                let all = names::decode(Bytes::copy_from_slice(value));
-                contents.names = all.filter(|name| wanted.contains(slot_of(name))).collect();
-            }
-            RdbItem::Function(_) if std::mem::take(&mut lacks_functions) => {
-                warn!(
-                    "the functions in this file are left out, because it is not from a save of a node: `forebay import` loads them"
-                );
-            }
-            RdbItem::Module { type_name, .. } => return Err(Unreadable::Module(type_name)),
-            RdbItem::Aux { .. } | RdbItem::Function(_) => {}
-        }
-    }
-    Ok(contents)
 }
 
 /// Gives the file a second name, because the next save lacks the keys that are evicted.
@@ -212,6 +173,7 @@ fn keep_oversized(path: &Path) {
 fn set_aside_damaged(snapshots: &Snapshots, path: &Path, problem: &Unreadable) {
     *snapshots.file.lock() = None;
     snapshots.damaged.fetch_add(1, Relaxed);
+    set_aside_log(snapshots);
     let kept = match files::move_aside(path) {
         Ok(aside) => format!("It is kept as {}", aside.display()),
         Err(error) => format!("It could not be kept aside ({error}), so copy it before the next save"),
@@ -219,10 +181,20 @@ fn set_aside_damaged(snapshots: &Snapshots, path: &Path, problem: &Unreadable) {
     error!("the snapshot {} cannot be used: {problem}. {kept}. This node continues without its keys", path.display());
 }
 
+fn set_aside_log(snapshots: &Snapshots) {
+    if snapshots.log.as_ref().is_some_and(|log| log.set_aside(UNUSED)) {
+        warn!(
+            "the append-only log is not used without its snapshot. Its files are kept as {}.*.{UNUSED}",
+            segments::FILE
+        );
+    }
+}
+
 /// Renames the file, so that no save replaces it. It replaces an earlier unused file.
 pub(super) fn set_aside_unused(snapshots: &Snapshots, reason: &str) {
     let (Some(path), Some(_)) = (&snapshots.path, snapshots.file.lock().take()) else { return };
     let aside = files::with_suffix(path, UNUSED);
+    set_aside_log(snapshots);
     match fs::rename(path, &aside).and_then(|()| files::sync_directory_of(path)) {
         Ok(()) => warn!(
             "the snapshot is not used, because {reason}. It is kept as {}: if keys are missing, `forebay import` \

@@ -14,6 +14,7 @@ use tracing::{debug, warn};
 use super::{Snapshots, load, schedule};
 use crate::cache::groups::held;
 use crate::core::member::replication::report_positions;
+use crate::replication::Host;
 
 /// The pause after a failed proposal, and between two looks at members that are away.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -23,7 +24,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Reports the positions of this node's data of the slots that wait for it, and keeps its snapshot's
 /// mark right. Never returns.
-pub async fn offer(snapshots: Arc<Snapshots>, membership: Arc<Membership>) -> Infallible {
+pub async fn offer(snapshots: Arc<Snapshots>, host: Arc<dyn Host>, membership: Arc<Membership>) -> Infallible {
     let (mut changes, numbers) = (snapshots.core.changes.subscribe(), membership.number());
     loop {
         // This epoch has been applied, so the node's roles are those of the state.
@@ -32,7 +33,8 @@ pub async fn offer(snapshots: Arc<Snapshots>, membership: Arc<Membership>) -> In
         let is_done = match number.filter(|_| state.epoch() == epoch && snapshots.core.topology.load().here().is_some())
         {
             Some(number) => {
-                report(&snapshots, &membership, &state, number).await && mark(&snapshots, &membership, &state).await
+                report(&snapshots, &host, &membership, &state, number).await
+                    && mark(&snapshots, &membership, &state).await
             }
             None => true,
         };
@@ -45,11 +47,17 @@ pub async fn offer(snapshots: Arc<Snapshots>, membership: Arc<Membership>) -> In
 }
 
 /// True if nothing is left to report.
-async fn report(snapshots: &Arc<Snapshots>, membership: &Membership, state: &ClusterState, number: NodeNumber) -> bool {
+async fn report(
+    snapshots: &Arc<Snapshots>,
+    host: &Arc<dyn Host>,
+    membership: &Membership,
+    state: &ClusterState,
+    number: NodeNumber,
+) -> bool {
     let lost: Vec<u16> =
         state.slots_waiting_for(number).iter().filter(|slot| !state.has_reported(*slot, number)).collect();
     if !lost.is_empty() && state.awaits(number) {
-        load::load_lost(snapshots, &lost).await;
+        load::load_lost(snapshots, host, &lost).await;
     }
     held::hold_contested(&snapshots.cache).await
         && report_positions(&snapshots.core, membership, state, number, lost).await
@@ -60,7 +68,7 @@ async fn report(snapshots: &Arc<Snapshots>, membership: &Membership, state: &Clu
 async fn mark(snapshots: &Snapshots, membership: &Membership, state: &ClusterState) -> bool {
     let (snapshots, id) = (&snapshots, &snapshots.core.identity.node_id);
     let mark = state.snapshot_mark(id);
-    if mark == SnapshotMark::GivenUp || snapshots.interval.is_some() {
+    if mark == SnapshotMark::GivenUp || snapshots.interval.is_some() || snapshots.active_log().is_some() {
         return schedule::mark_as_awaited(snapshots).await.is_ok();
     }
     let is_idle = *snapshots.requests.borrow() == 0 && !snapshots.core.gates.is_draining();
@@ -84,7 +92,7 @@ pub async fn give_up(snapshots: Arc<Snapshots>, membership: Arc<Membership>) -> 
                 propose_giving_up(&membership, &state, member).await;
             }
         }
-        let lost = if away.is_empty() { 0 } else { state.lost_slots().count() };
+        let lost = away.iter().map(|member| waiting_slots(&state, member)).max().unwrap_or_default();
         if lost > 0 && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             warned_at = Some(Instant::now());
             warn_of_wait(&snapshots, lost, &away);
@@ -98,12 +106,17 @@ pub async fn give_up(snapshots: Arc<Snapshots>, membership: Arc<Membership>) -> 
 }
 
 async fn propose_giving_up(membership: &Membership, state: &ClusterState, member: &Member) {
-    let (number, slots) = (member.number, state.lost_slots().count());
+    let (number, slots) = (member.number, waiting_slots(state, member));
     match membership.propose(StateChange::mark_snapshot(&member.description.id, SnapshotMark::GivenUp)).await {
         Ok(_) if slots > 0 => warn!(slots, "node {number} has not returned, so slots go on without its snapshot"),
         Ok(_) => {}
         Err(error) => debug!(%error, "the snapshot of node {number} is still awaited"),
     }
+}
+
+/// A slot with replicas can wait for a member's append-only log, too.
+fn waiting_slots(state: &ClusterState, member: &Member) -> usize {
+    state.lost_slots().count().max(state.slots_waiting_for(member.number).len())
 }
 
 fn warn_of_wait(snapshots: &Snapshots, lost: usize, away: &[&Member]) {

@@ -15,10 +15,11 @@ use forebay_store::{SavedEntry, StoreSnapshot};
 
 use super::head::FOREIGN;
 use super::names::Names;
-use super::{FileHead, Snapshots, belongs_to_the_database, names};
+use super::{FileHead, LogStart, Snapshots, belongs_to_the_database, names};
 use crate::base::memory;
 use crate::redis::scripts;
 use crate::replication::Duty;
+use crate::replication::aof::Rotation;
 
 /// The buffer is written when it has this many bytes.
 const BUFFER: usize = 128 << 10;
@@ -84,38 +85,59 @@ pub fn save(snapshots: &Snapshots, terms: SaveTerms) -> Result<Saved, SaveError>
 
 fn save_to(snapshots: &Snapshots, path: &Path, terms: SaveTerms) -> Result<Saved, SaveError> {
     let former = snapshots.file.lock().clone();
+    let log = former.as_ref().and_then(|former| former.log).filter(|_| snapshots.active_log().is_some());
     if terms.skips_unchanged
-        && former.as_deref() == Some(&head(snapshots))
+        && former.as_deref() == Some(&FileHead { log, ..head(snapshots) })
         && !snapshots.core.store.has_changed_since_snapshot()
     {
         return Ok(Saved::Unchanged);
     }
     let (limit, changes) = ((memory::used() / COPIES_SHARE).max(LEAST_COPIES), snapshots.core.store.counters().changes);
     snapshots.note_step(Some(snapshots.core.clock.unix_millis()));
-    let (snapshot, head) = snapshots.core.store.snapshot(
-        snapshots.core.time_of_replicas(snapshots.core.clock.unix_millis()),
-        limit as usize,
-        || head(snapshots),
-    );
-    if lacks_slots(snapshots, &head, former.as_deref(), terms) {
+    let now = snapshots.core.time_of_replicas(snapshots.core.clock.unix_millis());
+    let (snapshot, begun) =
+        snapshots.core.store.snapshot(now, limit as usize, || begin(snapshots, former.as_deref(), terms));
+    let Some((mut head, rotation)) = begun? else { return Ok(Saved::Unchanged) };
+    head.log = rotation.map(|rotation| LogStart { segment: rotation.segment, saved_at: now });
+    let (keys, bytes) = write_file(snapshots, path, snapshot, &head)?;
+    *snapshots.file.lock() = Some(Arc::new(head));
+    snapshots.log.iter().for_each(|log| log.note_snapshot(rotation, bytes));
+    Ok(Saved::Written { keys, bytes, changes })
+}
+
+/// Fixes the slots of a snapshot and its place in the log, under the locks of all shards. `None` if the
+/// node has no slots.
+fn begin(
+    snapshots: &Snapshots,
+    former: Option<&FileHead>,
+    terms: SaveTerms,
+) -> Result<Option<(FileHead, Option<Rotation>)>, SaveError> {
+    let head = head(snapshots);
+    if lacks_slots(snapshots, &head, former, terms) {
         return Err(SaveError::Incomplete);
     }
     if !(0..SLOT_COUNT).any(|slot| head.has(slot)) {
-        return Ok(Saved::Unchanged);
+        snapshots.active_log().into_iter().for_each(|log| log.note_nothing_to_save());
+        return Ok(None);
     }
-    let (keys, bytes) = write_file(snapshots, path, snapshot, &head)?;
-    *snapshots.file.lock() = Some(Arc::new(head));
-    Ok(Saved::Written { keys, bytes, changes })
+    let rotation = snapshots.core.member().and_then(|member| member.replication.rotate_aof(|slot| head.has(slot)));
+    Ok(Some((head, rotation)))
+}
+
+/// False if a save would fail now, even without [`SaveTerms::keeps_all_slots`].
+pub(super) fn is_possible(snapshots: &Snapshots) -> bool {
+    let (former, terms) = (snapshots.file.lock().clone(), SaveTerms { skips_unchanged: false, keeps_all_slots: false });
+    !lacks_slots(snapshots, &head(snapshots), former.as_deref(), terms)
 }
 
 /// The head of a snapshot of this moment.
 fn head(snapshots: &Snapshots) -> FileHead {
     let libraries = scripts::encode(&snapshots.scripts.libraries.load());
     let Some(member) = snapshots.core.member() else {
-        return FileHead { cluster: None, positions: vec![FOREIGN; SLOT_COUNT.into()], libraries };
+        return FileHead { cluster: None, positions: vec![FOREIGN; SLOT_COUNT.into()], libraries, log: None };
     };
     let positions: Vec<Position> = (0..SLOT_COUNT).map(|slot| member.replication.exact_position(slot)).collect();
-    FileHead { cluster: member.membership.cluster(), positions, libraries }
+    FileHead { cluster: member.membership.cluster(), positions, libraries, log: None }
 }
 
 /// True if a file with this head would be worse than the former one, or could tear a transaction.
@@ -127,7 +149,7 @@ fn lacks_slots(snapshots: &Snapshots, head: &FileHead, former: Option<&FileHead>
     (0..SLOT_COUNT).filter(|slot| !head.has(*slot)).any(|slot| {
         let is_assigned = member.replication.standing(slot).0 != Duty::Away;
         let is_needed = topology.owner_of(slot).is_none() || is_assigned && terms.keeps_all_slots;
-        is_needed && former.is_some_and(|former| former.has(slot)) || is_assigned && needs_all
+        is_needed && former.is_some_and(|former| snapshots.may_have(former, slot)) || is_assigned && needs_all
     })
 }
 

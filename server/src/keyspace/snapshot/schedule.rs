@@ -11,7 +11,9 @@ use forebay_tasks::Tasks;
 use tracing::{debug, error, info};
 
 use super::Snapshots;
-use super::save::{SaveError, SaveTerms, Saved, save};
+use super::save::{SaveError, SaveTerms, Saved, is_possible, save};
+use crate::replication::Host;
+use crate::replication::aof::AppendOnlyLog;
 
 /// A save waits this long for slots that the node is being sent. Then it leaves them out, because
 /// their owners save them, too.
@@ -23,14 +25,22 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(200);
 /// After a failure, the next save begins after this time, unless the interval is shorter.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
+/// The pause after a failed compaction. Writes may be refused meanwhile, so it is short.
+const REWRITE_PAUSE: Duration = Duration::from_secs(1);
+
 /// The longest wait for the cluster to mark this node's snapshot.
 const MARK_WAIT: Duration = Duration::from_secs(3);
 
 /// The longest wait of a shutdown until the replicas have the last changes.
 const REPLICAS_WAIT: Duration = Duration::from_secs(1);
 
-/// Starts the task that saves.
+/// Starts the tasks that save, and that write the append-only log.
 pub fn start(snapshots: &Arc<Snapshots>, tasks: &mut Tasks) {
+    tasks.keep("disk-space", snapshots, super::space::watch);
+    if let Some(log) = snapshots.active_log() {
+        tasks.keep("append-only-log", log, AppendOnlyLog::keep_writing);
+        tasks.keep("log-compaction", &(Arc::clone(snapshots), Arc::clone(log)), keep_compacting);
+    }
     tasks.keep_with("save-schedule", snapshots, keep_saving, |snapshots| {
         snapshots.status.send_modify(|status| {
             if status.began_at.take().is_some() {
@@ -38,6 +48,25 @@ pub fn start(snapshots: &Arc<Snapshots>, tasks: &mut Tasks) {
             }
         });
     });
+}
+
+/// Saves whenever the log is too long or lacks changes. Never returns.
+async fn keep_compacting((snapshots, log): (Arc<Snapshots>, Arc<AppendOnlyLog>)) -> Infallible {
+    loop {
+        log.rewrite_due().await;
+        if !is_possible(&snapshots) {
+            tokio::time::sleep(ATTEMPT_PAUSE).await;
+            continue;
+        }
+        let saves = snapshots.status().saves;
+        if let Err(reason) = snapshots.save().await {
+            log.note_failed_snapshot(&reason);
+        }
+        // A disk that takes a snapshot may still refuse the log.
+        if snapshots.status().saves == saves || log.is_failing() {
+            tokio::time::sleep(REWRITE_PAUSE).await;
+        }
+    }
 }
 
 /// Saves at each interval and on request. Never returns.
@@ -66,6 +95,7 @@ async fn keep_saving(snapshots: Arc<Snapshots>) -> Infallible {
         snapshots.status.send_modify(|status| {
             (status.served, status.began_at, status.error) = (serves, None, result.as_ref().err().cloned());
             status.failures += u64::from(result.is_err());
+            status.failures_in_a_row = if result.is_err() { status.failures_in_a_row + 1 } else { 0 };
             if result.is_ok() {
                 status.current_at = began_at;
             }
@@ -123,11 +153,11 @@ pub async fn mark_as_awaited(snapshots: &Snapshots) -> Result<(), String> {
     tokio::time::timeout(MARK_WAIT, marking).await.map_err(|_| "the cluster has no majority".to_owned())?
 }
 
-/// If the shutdown saves, ends this node's service for other nodes, and waits until the replicas
+/// If the keys outlast the process, ends this node's service for other nodes, and waits until the replicas
 /// have its last changes. A replica that takes over without them would save a snapshot that counts
 /// as newer.
 pub async fn before_the_end(snapshots: &Snapshots) {
-    let Some(member) = snapshots.core.member().filter(|_| snapshots.saves_at_the_end.load(Relaxed)) else { return };
+    let Some(member) = snapshots.core.member().filter(|_| snapshots.outlast_the_process()) else { return };
     if let Err(error) = mark_as_awaited(snapshots).await {
         error!("the cluster will not wait for this node's snapshot: {error}");
     }
@@ -138,11 +168,12 @@ pub async fn before_the_end(snapshots: &Snapshots) {
     let _late = tokio::time::timeout(REPLICAS_WAIT, member.replication.drained_everywhere()).await;
 }
 
-/// Ends a save under way, and saves for the last time if the shutdown should. Call it when the data
-/// no longer changes. Returns false if the save has failed.
-pub async fn save_at_the_end(snapshots: &Arc<Snapshots>) -> bool {
+/// Ends a save under way, syncs the append-only log, and saves for the last time if the shutdown should or
+/// the log lacks changes. Call it when the data no longer changes. Returns false if the save has failed.
+pub async fn save_at_the_end(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>) -> bool {
     cancel(snapshots).await;
-    if !snapshots.saves_at_the_end.load(Relaxed) {
+    sync_log(snapshots).await;
+    if !snapshots.saves_at_the_end.load(Relaxed) && !snapshots.active_log().is_some_and(|log| log.lacks_changes()) {
         return true;
     }
     snapshots.is_cancelled.store(false, Relaxed);
@@ -155,7 +186,7 @@ pub async fn save_at_the_end(snapshots: &Arc<Snapshots>) -> bool {
         // The former file may have the only copy of these slots, so the new one gets them, too.
         let topology = snapshots.core.topology.load_full();
         let ownerless: Vec<u16> = (0..SLOT_COUNT).filter(|slot| topology.owner_of(*slot).is_none()).collect();
-        super::load::load_lost(snapshots, &ownerless).await;
+        super::load::load_lost(snapshots, host, &ownerless).await;
     }
     let terms = SaveTerms { skips_unchanged: false, keeps_all_slots: false };
     let saved = match save_on_a_thread(snapshots, terms).await {
@@ -176,9 +207,17 @@ pub async fn save_at_the_end(snapshots: &Arc<Snapshots>) -> bool {
     true
 }
 
+/// After a failure, the log lacks changes.
+async fn sync_log(snapshots: &Snapshots) {
+    if let Some(log) = snapshots.active_log().cloned() {
+        let _cancelled = forebay_platform::spawn_blocking(move || log.write(true)).await;
+    }
+}
+
 /// Reports that a script's locks prevent the last save. Returns false if there should be one.
-pub fn give_up_the_last_save(snapshots: &Snapshots) -> bool {
-    let saves = snapshots.saves_at_the_end.load(Relaxed);
+pub async fn give_up_the_last_save(snapshots: &Snapshots) -> bool {
+    sync_log(snapshots).await;
+    let saves = snapshots.active_log().map_or(snapshots.saves_at_the_end.load(Relaxed), |log| log.lacks_changes());
     if saves {
         error!("a script is still running, so the changes since the last snapshot are lost here");
     }

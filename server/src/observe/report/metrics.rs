@@ -36,6 +36,7 @@ pub fn render(node: &Node) -> prometheus::Result<Vec<u8>> {
     freshness(node, &mut families);
     writes(node, &mut families);
     snapshots(node, &mut families);
+    disk(node, &mut families);
     cluster::collect(node, &mut families);
     if let Some(member) = node.member() {
         hot(&mut families);
@@ -351,6 +352,21 @@ fn snapshots(node: &Node, families: &mut Families) {
         "Time since the snapshot last had all data of this node. 0 without --save.",
         age as f64 / 1000.0,
     );
+}
+
+fn disk(node: &Node, families: &mut Families) {
+    let space = *node.snapshots.disk_space.lock();
+    let help = "Free room on the disk of the data directory. 0 without one.";
+    families.gauge("forebay_disk_free_bytes", help, space.map_or(0, |space| space.free) as f64);
+    let help = "The size of that disk. 0 without a data directory.";
+    families.gauge("forebay_disk_size_bytes", help, space.map_or(0, |space| space.size) as f64);
+    let log = node.snapshots.active_log().map(|log| log.status());
+    let help = "The size of the append-only log, without its snapshot.";
+    families.gauge("forebay_aof_bytes", help, log.as_ref().map_or(0, |log| log.size) as f64);
+    let help = "1 while the append-only log cannot be written, so that writes are refused.";
+    families.gauge("forebay_aof_failing", help, f64::from(log.as_ref().is_some_and(|log| log.error.is_some())));
+    let help = "Syncs of the append-only log that were so slow that writes had to wait.";
+    families.counter("forebay_aof_delayed_syncs_total", help, log.map_or(0, |log| log.late_syncs));
 }
 
 fn replica_reads(node: &Node, member: &LocalMember, families: &mut Families) {

@@ -4,7 +4,7 @@ use super::world::World;
 use super::*;
 use crate::release::Release;
 
-fn current(node: u32) -> Description {
+pub(super) fn current(node: u32) -> Description {
     Description { version: env!("CARGO_PKG_VERSION").to_owned(), ..description(node) }
 }
 

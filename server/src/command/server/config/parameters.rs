@@ -26,6 +26,7 @@ use crate::command::session::EntryPort;
 use crate::core::identity::DebugCommands;
 use crate::core::output_limits::CLASSES;
 use crate::node::Node;
+use crate::replication::aof::Fsync;
 use crate::replication::read_leases::ReplicaReads;
 
 /// The limits of the C types that Redis uses for numbers.
@@ -35,7 +36,6 @@ pub(super) const LONG_SIZE: u64 = i64::MAX as u64;
 
 const SWITCH: Kind = Kind::Switch;
 const TEXT: Kind = Kind::Text;
-const NO_PERSISTENCE: &str = "this server has no append-only file: use --save for snapshots";
 const NO_REPLICAS: &str = "this server does not use Redis' replication";
 const NO_TLS: &str = "TLS can only be configured at the start";
 const NO_CLIENT_LIMIT: &str = "this server does not disconnect clients because of their memory use";
@@ -100,6 +100,13 @@ static WITH_EFFECT: &[Parameter] = &[
         Effect::Unsigned(|s| &s.active_defrag_threshold_lower),
     ),
     Parameter::new("activedefrag", SWITCH, Effect::Switch(|s| &s.active_defrag)),
+    Parameter::new(
+        "appendfsync",
+        Kind::Word(&["everysec", "always", "no"]),
+        Effect::Custom { read: |node| node.settings.log.fsync.load().as_str().to_owned(), write: set_appendfsync },
+    ),
+    Parameter::new("auto-aof-rewrite-min-size", size(0, LONG_SIZE), Effect::Unsigned(|s| &s.log.rewrite_min_size)),
+    Parameter::new("auto-aof-rewrite-percentage", integer(0, INT), Effect::Unsigned(|s| &s.log.rewrite_percentage)),
     Parameter::new(
         "client-query-buffer-limit",
         size(1 << 20, LONG_SIZE),
@@ -225,7 +232,7 @@ static FACTS: &[Parameter] = &[
 
 /// Parameters that promise something. They accept only the value that is true for Forebay.
 static PROMISES: &[Parameter] = &[
-    fixed("appendonly", SWITCH, "no", NO_PERSISTENCE),
+    Parameter::new("appendonly", SWITCH, Effect::Fact { read: appendonly, reason: "set it by --appendonly" }),
     redis_only("daemonize", SWITCH, "no"),
     redis_only("enable-module-command", Kind::Word(&["no", "yes", "local"]), "no"),
     redis_only("enable-protected-configs", Kind::Word(&["no", "yes", "local"]), "no"),
@@ -271,9 +278,6 @@ static WITHOUT_EFFECT: &[Parameter] = &[
     no_effect("aof-use-rdb-preamble", SWITCH, "yes"),
     redis_only("appenddirname", TEXT, "appendonlydir"),
     redis_only("appendfilename", TEXT, "appendonly.aof"),
-    no_effect("appendfsync", Kind::Word(&["everysec", "always", "no"]), "everysec"),
-    no_effect("auto-aof-rewrite-min-size", size(0, LONG_SIZE), "67108864"),
-    no_effect("auto-aof-rewrite-percentage", integer(0, INT), "100"),
     redis_only("bgsave_cpulist", TEXT, ""),
     no_effect("bind-source-addr", TEXT, ""),
     redis_only("bio_cpulist", TEXT, ""),
@@ -394,6 +398,16 @@ fn set_output_limits(node: &Node, value: &Value) {
         classes[class] = limits;
     }
     node.settings.output_limits.set(classes);
+}
+
+fn appendonly(node: &Node) -> String {
+    Value::Switch(node.snapshots.active_log().is_some()).to_string()
+}
+
+fn set_appendfsync(node: &Node, value: &Value) {
+    let chosen = Fsync::ALL.into_iter().find(|fsync| fsync.as_str() == value.to_string());
+    node.settings.log.fsync.store(chosen.unwrap_or(Fsync::EverySecond));
+    node.snapshots.active_log().into_iter().for_each(|log| log.request_sync(log.ticket()));
 }
 
 fn save_points(node: &Node) -> String {

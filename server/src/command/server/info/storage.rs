@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Human, Report, ratio};
 use crate::base::memory;
+use crate::keyspace::snapshot::SaveStatus;
 use crate::node::Node;
 
 pub(super) fn memory(report: &mut Report<'_>) {
@@ -35,7 +36,8 @@ pub(super) fn memory(report: &mut Report<'_>) {
         "mem_clients_slaves",
     ]);
     report.field("mem_clients_normal", clients);
-    report.zeros(&["mem_cluster_links", "mem_aof_buffer"]);
+    report.field("mem_cluster_links", 0);
+    report.field("mem_aof_buffer", report.node.snapshots.active_log().map_or(0, |log| log.status().queued));
     report.field("mem_allocator", if cfg!(feature = "system-allocator") { "libc" } else { "mimalloc" });
     report.field("active_defrag_running", u8::from(node.upkeep.compactions.running()));
     report.field("lazyfree_pending_objects", node.reclaimer.pending());
@@ -72,7 +74,7 @@ fn fragmentation(report: &mut Report<'_>, used: u64, resident: u64) {
     report.field("mem_fragmentation_bytes", overhead);
 }
 
-/// Many zeros, because there is neither a fork nor an append-only file.
+/// Many zeros, because there is no fork.
 pub(super) fn persistence(report: &mut Report<'_>) {
     let snapshots = &report.node.snapshots;
     let (status, requests) = (snapshots.status(), snapshots.requests());
@@ -92,12 +94,35 @@ pub(super) fn persistence(report: &mut Report<'_>) {
         ("rdb_last_load_keys_expired", snapshots.expired_keys.load(Relaxed)),
         ("rdb_last_load_keys_loaded", snapshots.loaded_keys.load(Relaxed)),
     ]);
-    report.zeros(&["aof_enabled", "aof_rewrite_in_progress", "aof_rewrite_scheduled"]);
-    report.fields([("aof_last_rewrite_time_sec", -1), ("aof_current_rewrite_time_sec", -1)]);
-    report.field("aof_last_bgrewrite_status", "ok");
-    report.zeros(&["aof_rewrites", "aof_rewrites_consecutive_failures"]);
-    report.field("aof_last_write_status", "ok");
+    append_only_log(report, &status, requests);
+}
+
+/// Each save is also a rewrite of the log.
+fn append_only_log(report: &mut Report<'_>, saves: &SaveStatus, requests: u64) {
+    let log = report.node.snapshots.active_log().map(|log| log.status());
+    let (rewrites, state) = (Some(saves).filter(|_| log.is_some()), |has_failed| if has_failed { "err" } else { "ok" });
+    let began_at = rewrites.and_then(|rewrites| rewrites.began_at);
+    let is_scheduled = began_at.is_none() && rewrites.is_some_and(|rewrites| requests > rewrites.served);
+    report.field("aof_enabled", u8::from(log.is_some()));
+    report.field("aof_rewrite_in_progress", u8::from(began_at.is_some()));
+    report.field("aof_rewrite_scheduled", u8::from(is_scheduled));
+    report.field("aof_last_rewrite_time_sec", rewrites.and_then(|it| it.took).map_or(-1, |took| took.as_secs() as i64));
+    report.field("aof_current_rewrite_time_sec", began_at.map_or(-1, |at| (report.now - at).max(0) / 1000));
+    report.field("aof_last_bgrewrite_status", state(rewrites.is_some_and(|rewrites| rewrites.error.is_some())));
+    report.field("aof_rewrites", rewrites.map_or(0, |rewrites| rewrites.saves));
+    report.field("aof_rewrites_consecutive_failures", rewrites.map_or(0, |rewrites| rewrites.failures_in_a_row));
+    report.field("aof_last_write_status", state(log.as_ref().is_some_and(|log| log.error.is_some())));
     report.zeros(&["aof_last_cow_size", "module_fork_in_progress", "module_fork_last_cow_size"]);
+    if let Some(log) = log {
+        report.fields([
+            ("aof_current_size", log.base_size + log.size),
+            ("aof_base_size", log.base_size),
+            ("aof_pending_rewrite", u64::from(is_scheduled)),
+            ("aof_buffer_length", log.queued as u64),
+            ("aof_pending_bio_fsync", u64::from(log.is_behind)),
+            ("aof_delayed_fsync", log.late_syncs),
+        ]);
+    }
 }
 
 pub(super) fn keyspace(report: &mut Report<'_>) {

@@ -1,0 +1,52 @@
+//! A slot that has lost several nodes waits for append-only logs.
+
+use super::kept_copies::current;
+use super::world::World;
+use super::*;
+use crate::release::Release;
+
+/// A cluster whose nodes have logs, and the nodes of slot 0, the owner first.
+fn cluster(min_acks: u8) -> (World, Vec<NodeNumber>) {
+    let mut world = World::new(3);
+    world.apply(StateChange::raise_level(Release::current()));
+    for description in (0..3).map(current) {
+        world.apply(StateChange::mark_snapshot(&description.id, SnapshotMark::Awaited));
+        let settings = vec![(APPEND_ONLY.to_owned(), "yes".to_owned()), (MIN_ACKS.to_owned(), min_acks.to_string())];
+        let number = world.start(description);
+        world.apply(StateChange::Describe { number, incarnation: world.incarnation(number), settings, groups: None });
+        report(&mut world, number, 0, SlotSet::all());
+    }
+    world.settle();
+    let holders = world.state.slot(0).holders().collect();
+    (world, holders)
+}
+
+fn report(world: &mut World, number: NodeNumber, sequence: u64, slots: SlotSet) {
+    let positions = slots.iter().map(|slot| (slot, Position { epoch: 1, sequence })).collect();
+    let (incarnation, epoch) = (world.incarnation(number), world.state.epoch());
+    world.apply(StateChange::Report { number, incarnation, positions, epoch });
+}
+
+#[test]
+fn the_last_replica_waits_for_one_of_the_two_crashed_nodes() {
+    for returning in [0, 1] {
+        let (mut world, holders) = cluster(2);
+        holders[..2].iter().for_each(|number| world.crash(*number));
+        report(&mut world, holders[2], 7, [0].into_iter().collect());
+        assert_eq!(world.state.slot(0).owner, None);
+        world.restart(holders[returning]);
+        assert!(world.state.slots_waiting_for(holders[returning]).contains(0));
+        report(&mut world, holders[returning], 8, [0].into_iter().collect());
+        assert_eq!(world.state.slot(0).owner, Some(holders[returning]));
+    }
+}
+
+#[test]
+fn a_failover_waits_for_no_log_while_enough_replicas_remain_or_one_ack_suffices() {
+    for (min_acks, crashed) in [(2, 1), (3, 2), (1, 2)] {
+        let (mut world, holders) = cluster(min_acks);
+        holders[..crashed].iter().for_each(|number| world.crash(*number));
+        holders[crashed..].iter().for_each(|number| report(&mut world, *number, 7, [0].into_iter().collect()));
+        assert!(world.state.slot(0).owner.is_some(), "{min_acks} acks");
+    }
+}

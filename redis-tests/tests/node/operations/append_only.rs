@@ -1,0 +1,230 @@
+//! The append-only log of a single node. Dropping a node kills it.
+
+use std::fs;
+use std::path::Path;
+
+use forebay_redis_tests::cluster::node::TIMEOUT;
+use forebay_redis_tests::connection::{Connection, encode};
+use forebay_redis_tests::database::Database;
+use forebay_redis_tests::disk_node::{DiskNode, DiskNodeOptions};
+use forebay_redis_tests::faulty_disk::{FaultyDisk, segments};
+use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::reply::Reply;
+use tempfile::TempDir;
+
+use super::snapshots::{await_persistence, contents, fill, shut_down};
+
+const ALWAYS: &str = "--appendonly yes --appendfsync always";
+
+fn start(data: &Path, args: &str) -> DiskNode {
+    DiskNode::start(data, &options(args))
+}
+
+fn start_on(disk: &FaultyDisk, data: &Path, args: &str) -> DiskNode {
+    DiskNode::start(data, &DiskNodeOptions { env: disk.environment(), ..options(args) })
+}
+
+fn options(args: &str) -> DiskNodeOptions {
+    let args = format!("--enable-debug-command yes {args}").split_whitespace().map(str::to_owned).collect();
+    DiskNodeOptions { args, ..DiskNodeOptions::default() }
+}
+
+/// Semicolons separate the commands.
+fn run(client: &mut Connection, commands: &str) -> Vec<Reply> {
+    client.run_all(commands.split("; ").map(str::to_owned))
+}
+
+fn counts(local: i64, replicas: i64) -> Reply {
+    Reply::Array(vec![Reply::Integer(local), Reply::Integer(replicas)])
+}
+
+#[test]
+fn all_data_survives_kills_before_and_after_a_compaction() {
+    let data = TempDir::new().unwrap();
+    let mut node = start(data.path(), ALWAYS);
+    fill(&mut node.connect());
+    for (compacts, changes) in [
+        (
+            false,
+            "LPOP list:large; MSET a 1 b 2; MULTI; SPOP set:large; INCR a; RENAME b c; EXEC; SETRANGE big 2000000 x",
+        ),
+        (true, "RPUSH list:large x; EVAL redis.call('del','a');redis.call('zpopmin','zset:large') 0; MOVE c 2"),
+        (false, "SELECT 3; FLUSHDB; SET only 1; SELECT 0; XADD stream:large * new entry; HINCRBY hash:large new 5"),
+        (false, "SWAPDB 2 3; APPEND long more"),
+    ] {
+        let mut client = node.connect();
+        if compacts {
+            let rewrites = client.figure("persistence", "aof_rewrites");
+            assert_eq!(client.command("BGREWRITEAOF").words(), "Background append only file rewriting started");
+            await_persistence(&node, "aof_rewrites", rewrites + 1);
+        }
+        run(&mut client, changes);
+        let expected = contents(&mut client);
+        drop(node);
+        node = start(data.path(), ALWAYS);
+        assert_eq!(contents(&mut node.connect()), expected, "{changes}");
+        assert!(!node.output().contains("ERROR"), "{}", node.output());
+    }
+}
+
+#[test]
+fn a_key_that_was_saved_with_a_short_ttl_keeps_its_later_changes() {
+    let data = TempDir::new().unwrap();
+    let node = start(data.path(), ALWAYS);
+    let mut client = node.connect();
+    // Only the commands on so long a list are logged, and not its value.
+    let elements = "element ".repeat(99);
+    run(&mut client, &format!("RPUSH kept {elements}x; RPUSH gone {elements}x; EXPIRE kept 3; EXPIRE gone 3; SAVE"));
+    let is_kept = client.command("PERSIST kept") == Reply::Integer(1);
+    client.await_reply("EXISTS gone", &Reply::Integer(0));
+    drop(node);
+    let node = start(data.path(), ALWAYS);
+    assert_eq!(node.connect().command("LLEN kept"), Reply::Integer(if is_kept { 100 } else { 0 }));
+    assert!(eventually(TIMEOUT, || node.connect().figure("stats", "expired_keys") == 2 - u64::from(is_kept)));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
+fn a_power_failure_takes_back_only_writes_that_were_not_promised() {
+    let (data, disk) = (TempDir::new().unwrap(), FaultyDisk::build());
+    for (fsync, promise, survivors) in
+        [("always", "PING", 2), ("no", "WAITAOF 1 0 0", 1), ("everysec", "DEBUG SLEEP 3", 1)]
+    {
+        let args = format!("--appendonly yes --appendfsync {fsync}");
+        let node = start_on(&disk, data.path(), &args);
+        let mut client = node.connect();
+        run(&mut client, &format!("FLUSHALL; SET promised {fsync}"));
+        run(&mut client, promise);
+        let size = client.figure("persistence", "aof_current_size");
+        run(&mut client, "SET later 1");
+        assert!(eventually(TIMEOUT, || client.figure("persistence", "aof_current_size") > size));
+        drop(node);
+        let lost = disk.cut_unsynced(data.path());
+        let node = start_on(&disk, data.path(), &args);
+        assert_eq!(node.connect().command("GET promised"), Reply::bulk(fsync));
+        // A busy machine may kill the node only after its next sync.
+        let survivors = if fsync == "everysec" && lost == 0 { 2 } else { survivors };
+        assert_eq!(node.connect().command("DBSIZE"), Reply::Integer(survivors), "{fsync}");
+    }
+}
+
+#[test]
+fn a_torn_end_is_cut_off_and_damage_is_reported_and_kept() {
+    let data = TempDir::new().unwrap();
+    let node = start(data.path(), ALWAYS);
+    assert_eq!(node.connect().command("SAVE"), Reply::ok());
+    for key in ["first", "second", "third"] {
+        assert_eq!(node.connect().command(&format!("SET {key} value")), Reply::ok());
+    }
+    drop(node);
+    let segment = segments(data.path()).pop().unwrap();
+    let mut content = fs::read(&segment).unwrap();
+    fs::write(&segment, [&content[..], b"half of a frame that was never synced"].concat()).unwrap();
+    let node = start(data.path(), ALWAYS);
+    assert_eq!(node.connect().command("DBSIZE"), Reply::Integer(3));
+    assert!(node.output().contains("37 bytes behind byte") && !node.output().contains("ERROR"), "{}", node.output());
+    drop(node);
+
+    let at = content.windows(6).position(|window| window == b"second").unwrap();
+    content[at] ^= 1;
+    fs::write(&segment, &content).unwrap();
+    let node = start(data.path(), ALWAYS);
+    assert_eq!(["DBSIZE", "EXISTS first"].map(|it| node.connect().command(it)), [Reply::Integer(1), Reply::Integer(1)]);
+    assert!(node.output().contains("the append-only log is damaged"), "{}", node.output());
+    let mut files = fs::read_dir(data.path()).unwrap().map(|entry| fs::read(entry.unwrap().path()).unwrap());
+    assert!(files.any(|file| file == content), "the damaged file is kept");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
+fn a_full_disk_refuses_writes_until_it_has_room_and_loses_none() {
+    let (data, disk) = (TempDir::new().unwrap(), FaultyDisk::build());
+    let node = start_on(&disk, data.path(), "--appendonly yes");
+    let mut client = node.connect();
+    assert_eq!(run(&mut client, "SET before 1; WAITAOF 1 0 0")[1], counts(1, 0));
+    disk.fill(&data.path().join("appendonly.log"));
+    let mut acknowledged = 0;
+    assert!(eventually(TIMEOUT, || match client.command("INCR counter") {
+        Reply::Integer(count) => std::mem::replace(&mut acknowledged, count) < 0,
+        refusal => refusal.is_error("MISCONF"),
+    }));
+    assert_eq!(client.command("GET before"), Reply::bulk("1"));
+    assert!(node.output().contains("the append-only log cannot be written"), "{}", node.output());
+    disk.repair();
+    client.await_reply("SET after 1", &Reply::ok());
+    client.await_reply("WAITAOF 1 0 1000", &counts(1, 0));
+    let expected = client.command("MGET before counter after");
+    assert!(acknowledged > 0);
+    drop(node);
+    disk.cut_unsynced(data.path());
+    assert_eq!(start(data.path(), ALWAYS).connect().command("MGET before counter after"), expected);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
+fn a_disk_that_hangs_holds_up_writes_but_no_reads() {
+    for fsync in ["always", "everysec"] {
+        let (data, disk) = (TempDir::new().unwrap(), FaultyDisk::build());
+        let node = start_on(&disk, data.path(), &format!("--appendonly yes --appendfsync {fsync}"));
+        let (mut writer, mut reader) = (node.connect(), node.connect());
+        run(&mut writer, "SET key old; WAITAOF 1 0 0");
+        disk.slow_down(&data.path().join("appendonly.log"), 10 * TIMEOUT);
+        if fsync == "everysec" {
+            run(&mut writer, "SET key unsynced");
+            await_persistence(&node, "aof_delayed_fsync", 1);
+            assert!(eventually(TIMEOUT, || node.output().contains("the disk is too slow")));
+        }
+        writer.send(&encode(&["SET", "key", "new"])).unwrap();
+        reader.await_reply("GET key", &Reply::bulk("new"));
+        assert!(Reply::parse(&writer.read_raw().unwrap()).is_error("UNSURE"), "{fsync}");
+        assert_eq!(reader.command("WAITAOF 1 0 10"), counts(0, 0));
+    }
+}
+
+#[test]
+fn compactions_bound_the_files_and_evicted_keys_stay_away() {
+    let (data, args) = (TempDir::new().unwrap(), "--appendonly yes --auto-aof-rewrite-min-size 1mb");
+    let node = start(data.path(), args);
+    let (mut client, value) = (node.connect(), "v".repeat(10_000));
+    client.run_all((0..1000).map(|at| format!("SET key:{} {at}{value}", at % 10)));
+    let size = || segments(data.path()).iter().filter_map(|path| Some(path.metadata().ok()?.len())).sum::<u64>();
+    assert!(eventually(TIMEOUT, || client.figure("persistence", "aof_rewrites") > 1 && size() <= 1 << 20));
+    run(&mut client, "CONFIG SET maxmemory-policy allkeys-lru maxmemory 1");
+    client.await_reply("DBSIZE", &Reply::Integer(0));
+    shut_down(node, &["SHUTDOWN", "NOSAVE"]);
+    assert_eq!(start(data.path(), args).connect().command("DBSIZE"), Reply::Integer(0));
+}
+
+#[test]
+fn the_log_can_be_switched_on_and_off_without_a_loss() {
+    let data = TempDir::new().unwrap();
+    for (count, args) in (1..).zip(["--save 1h", "--appendonly yes", "--appendonly yes", "--save 1h", ""]) {
+        let node = start(data.path(), args);
+        assert_eq!(node.connect().command("INCR starts"), Reply::Integer(count), "{args}");
+        shut_down(node, &["SHUTDOWN"]);
+        assert_eq!(segments(data.path()).is_empty(), !args.contains("appendonly"), "{args}");
+    }
+}
+
+#[test]
+fn loaded_values_are_not_logged_and_changes_of_them_are_whole() {
+    let database = Database::start("CREATE TABLE items AS SELECT 1 AS id, repeat('secret', 500) AS name");
+    let group = |name: &str, rest: &str| {
+        format!(
+            "[[group]]\nname = '{name}'\nkey = '{name}:{{id}}'\nas = 'string'\nload = 'SELECT name FROM items WHERE id = $1'\n{rest}\n"
+        )
+    };
+    let (data, groups) =
+        (TempDir::new().unwrap(), group("followed", "invalidated_by = ['items(id)']") + &group("plain", "ttl = '1h'"));
+    let args = format!("{ALWAYS} --origin {}", database.url());
+    let node = start(data.path(), &args);
+    assert!(node.apply_groups(&groups));
+    let mut client = node.connect();
+    run(&mut client, "GET followed:1; GET plain:1; SET followed:2 secret; SET own 1");
+    let has_secret = |path: &std::path::PathBuf| fs::read(path).unwrap().windows(6).any(|window| window == b"secret");
+    assert!(!segments(data.path()).iter().any(has_secret));
+    assert_eq!(client.command("APPEND plain:1 !"), Reply::Integer(3001));
+    drop(node);
+    let node = start(data.path(), &args);
+    assert_eq!(node.connect().command("STRLEN plain:1"), Reply::Integer(3001));
+}

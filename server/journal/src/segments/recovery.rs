@@ -1,0 +1,130 @@
+//! Finds the end of the log after a start, and removes what lies behind it.
+//!
+//! A crash can leave any bytes behind the last sync. They are cut off. An invalid frame *before* the
+//! last sync is damage, which the watermark or the next segment shows. Then the files are kept aside.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use forebay_cluster::files::{self, Level, Watermark};
+use tracing::{error, warn};
+
+use super::{FILE, GAP, LogOffset, SegmentReader, follows, numbers, path_of, remove, size_of_segment};
+
+/// The state of the log after [`recover`].
+pub struct Recovered {
+    /// The last commit point.
+    pub end: Option<LogOffset>,
+    pub was_damaged: bool,
+    /// False if the files could not be cut off at `end`, so the log cannot be continued.
+    pub is_cut: bool,
+}
+
+/// Checks the log that begins with the segment `first`, and calls `visit` with the content of each
+/// valid frame. That includes the frames behind the last commit point.
+pub fn recover(directory: &Path, first: u64, mut visit: impl FnMut(&[u8])) -> Recovered {
+    let (mut valid, mut end) = (None::<LogOffset>, None);
+    for segment in first.. {
+        let continues = |length_before| valid.is_none_or(|valid| valid.length == length_before);
+        let Some((mut reader, _)) = SegmentReader::open(directory, segment).filter(|(_, it)| continues(*it)) else {
+            break;
+        };
+        while let Some(commits) = reader.next() {
+            visit(&reader.content);
+            end = commits.then_some(LogOffset { segment, length: reader.offset }).or(end);
+        }
+        valid = Some(LogOffset { segment, length: reader.offset });
+    }
+    let (mut watermark, level) = Watermark::open(&directory.join(FILE));
+    let was_damaged =
+        was_synced_beyond(directory, valid.unwrap_or(LogOffset { segment: first, length: 0 }), first, level);
+    let cut = cut(directory, first, end, was_damaged, &mut watermark);
+    if let Err(error) = &cut {
+        error!("the end of the append-only log cannot be removed, so a snapshot will replace the log: {error}");
+    }
+    Recovered { end, was_damaged, is_cut: cut.is_ok() }
+}
+
+/// Adds a suffix to the names of all segments, because their snapshot is not used. They replace earlier
+/// ones with this suffix. Returns true if there were any.
+pub fn set_aside(directory: &Path, suffix: &str) -> bool {
+    let is_earlier =
+        |name: &str| name.starts_with(FILE) && name.strip_suffix(suffix).is_some_and(|it| it.ends_with('.'));
+    let numbers = numbers(directory);
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten().filter(|_| !numbers.is_empty()) {
+        if entry.file_name().to_str().is_some_and(is_earlier) {
+            let _kept = remove(&entry.path());
+        }
+    }
+    for path in numbers.iter().map(|number| path_of(directory, *number)) {
+        if let Err(error) = fs::rename(&path, files::with_suffix(&path, suffix)) {
+            error!("{} is not used, and could not be renamed: {error}", path.display());
+        }
+    }
+    !numbers.is_empty()
+}
+
+/// True if the disk once had more of the log than the valid frames up to `valid`.
+fn was_synced_beyond(directory: &Path, valid: LogOffset, first: u64, level: Level) -> bool {
+    let later = numbers(directory).into_iter().filter(|number| follows(valid.segment + 1, *number));
+    let lengths_before = later.filter_map(|number| Some((number, SegmentReader::open(directory, number)?.1)));
+    match lengths_before.min() {
+        // A segment begins only after the one before was synced.
+        Some((_, length_before)) if length_before != GAP => true,
+        Some((after_gap, _)) if level.file >= after_gap => false,
+        _ => follows(first, level.file) && LogOffset { segment: level.file, length: level.reached } > valid,
+    }
+}
+
+fn cut(
+    directory: &Path,
+    first: u64,
+    end: Option<LogOffset>,
+    is_damaged: bool,
+    watermark: &mut Watermark,
+) -> io::Result<()> {
+    let kept_length = |number: u64| match end {
+        Some(end) if number < end.segment => u64::MAX,
+        Some(end) if number == end.segment => end.length,
+        _ => 0,
+    };
+    let own = numbers(directory).into_iter().filter(|number| follows(first, *number));
+    let too_long: Vec<_> =
+        own.filter(|it| size_of_segment(directory, *it) > kept_length(*it) || kept_length(*it) == 0).collect();
+    let bytes: u64 = too_long.iter().map(|number| size_of_segment(directory, *number) - kept_length(*number)).sum();
+    let place = path_of(directory, end.map_or(first, |end| end.segment));
+    let (place, length) = (place.display(), end.map_or(0, |end| end.length));
+    if is_damaged {
+        error!(
+            "the append-only log is damaged behind byte {length} of {place}. This node lacks the writes from there on, \
+             and gets them only if another node has them. The {bytes} bytes that follow are kept in {FILE}.*.{}-TIME",
+            files::DAMAGED
+        );
+    } else if bytes > 0 {
+        warn!("{bytes} bytes behind byte {length} of {place} are cut off, because a crash has left them incomplete");
+    }
+    if is_damaged || !too_long.is_empty() {
+        watermark.clear();
+    }
+    for number in too_long.into_iter().rev() {
+        let path = path_of(directory, number);
+        match (kept_length(number), is_damaged) {
+            (0, true) => drop(files::move_aside(&path)?),
+            (0, false) => remove(&path)?,
+            (length, _) => {
+                if is_damaged {
+                    files::copy_aside(&path)?;
+                }
+                files::open(&path)?.set_len(length)?;
+            }
+        }
+    }
+    // After a crash of the process alone, the last frames may still be in the page cache only.
+    end.map_or(Ok(()), |end| files::open(&path_of(directory, end.segment))?.sync_all())?;
+    files::sync_directory_of(&path_of(directory, first))?;
+    if let Some(end) = end {
+        watermark.raise(Level { file: end.segment, reached: end.length });
+    }
+    Ok(())
+}

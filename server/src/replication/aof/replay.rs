@@ -1,0 +1,117 @@
+//! Applies the log to slots that have just been read from its snapshot.
+
+use std::io;
+
+use arrayvec::ArrayVec;
+use forebay_cluster::state::{Position, SlotSet};
+use forebay_journal::segments;
+use forebay_resp::Args;
+use forebay_store::{MAX_PREFETCHED, UnixMillis};
+
+use super::AppendOnlyLog;
+use crate::replication::effect::{Effect, Record};
+use crate::replication::frames::whole_records;
+use crate::replication::{Host, Replication};
+
+/// The input and the results of a replay.
+pub struct LogReplay<'r> {
+    pub host: &'r dyn Host,
+    /// `None` on a node without a cluster.
+    pub replication: Option<&'r Replication>,
+    pub slots: &'r SlotSet,
+    /// False for a key of a database that must not be restored.
+    pub accepts: &'r dyn Fn(u16, &[u8]) -> bool,
+    /// The time of the snapshot. An entry that has expired since must stay, because a logged command may
+    /// have used it, or extended its life.
+    pub saved_at: UnixMillis,
+    /// For each slot, the position of its content. The default if it has none.
+    pub positions: Vec<Position>,
+    /// The slots of which the log lacks changes.
+    pub interrupted: SlotSet,
+    pub changes: u64,
+    /// The commands that have left a value of another size than at first.
+    pub differences: u64,
+}
+
+/// The reason why a log cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplayError {
+    #[error("its append-only log cannot be read: {0}")]
+    Io(#[from] io::Error),
+    #[error("its append-only log has an invalid record")]
+    Malformed,
+    #[error("its append-only log has keys in database {db}, but --databases is {databases}")]
+    Database { db: u16, databases: u16 },
+}
+
+impl AppendOnlyLog {
+    /// Applies the segments from `first` on. No entry may expire meanwhile. Blocks.
+    ///
+    /// # Errors
+    /// See [`ReplayError`].
+    pub fn replay(&self, first: u64, replay: &mut LogReplay<'_>) -> Result<(), ReplayError> {
+        let Some(end) = self.files.lock().end(first) else { return Ok(()) };
+        segments::read(&self.directory, first, end, |frame| replay.apply_frame(frame))
+    }
+}
+
+impl LogReplay<'_> {
+    fn apply_frame(&mut self, frame: &[u8]) -> Result<(), ReplayError> {
+        let (store, mut records) = (self.host.store(), whole_records(frame).peekable());
+        while records.peek().is_some() {
+            let next: ArrayVec<_, MAX_PREFETCHED> = records.by_ref().take(MAX_PREFETCHED).collect();
+            let named = next.iter().filter_map(|it| Record::key_of(it)).filter(|(_, db, _)| store.has_database(*db));
+            let keys: ArrayVec<_, MAX_PREFETCHED> = named.map(|(slot, db, name)| store.key(db, slot, name)).collect();
+            store.prefetch(&keys);
+            for record in next {
+                self.apply(&Record::read(record).or(Err(ReplayError::Malformed))?)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, record: &Record<'_>) -> Result<(), ReplayError> {
+        let (store, slot) = (self.host.store(), record.slot());
+        if !self.slots.contains(slot) {
+            return Ok(());
+        }
+        if let Some(db) = record.unknown_db(&|db| store.has_database(db)) {
+            return Err(ReplayError::Database { db, databases: store.databases() });
+        }
+        let mut keyspace = store.lock(slot, record.time().unwrap_or(self.saved_at));
+        if self.replication.is_some_and(|replication| !replication.is_being_restored(slot)) {
+            return Ok(());
+        }
+        let current = &mut self.positions[usize::from(slot)];
+        match record {
+            Record::Begin { position, .. } => {
+                keyspace.forget_slot(slot);
+                self.interrupted.remove(slot);
+                *current = *position;
+            }
+            _ if *current == Position::default() || self.interrupted.contains(slot) => {}
+            Record::Thinned { .. } => drop(self.interrupted.insert(slot)),
+            Record::End { position, .. } => *current = *position,
+            Record::Effect { sequence, effect, .. } => {
+                (current.sequence, self.changes) = (*sequence, self.changes + 1);
+                let name = effect.key().filter(|(db, name)| (self.accepts)(*db, name));
+                match (effect, name.map(|(db, name)| store.key(db, slot, name))) {
+                    (Effect::Flush { db }, _) => keyspace.clear_slot(slot, *db),
+                    (Effect::Together { .. }, _) => return Err(ReplayError::Malformed),
+                    (_, None) => {}
+                    (Effect::Put { entry, .. }, Some(key)) => {
+                        keyspace.install(&key, entry).or(Err(ReplayError::Malformed))?;
+                    }
+                    (Effect::Remove { .. }, Some(key)) => keyspace.uninstall(&key),
+                    (Effect::Run { db, size, args, .. }, Some(key)) => {
+                        self.host.run(&mut keyspace, *db, Args::from(&args[..]));
+                        let left = keyspace.peek(&key).map(|entry| entry.value().lasting_size() as u64);
+                        self.differences += u64::from(left != Some(*size));
+                    }
+                }
+            }
+            _ => return Err(ReplayError::Malformed),
+        }
+        Ok(())
+    }
+}
