@@ -9,6 +9,7 @@ mod compare;
 mod contender;
 mod contention;
 mod cross_check;
+mod durable;
 mod endurance;
 mod experiment;
 mod failure;
@@ -70,6 +71,7 @@ enum Measurement {
     Guest(guest::Options),
     Large(large::Options),
     Snapshots(snapshots::Options),
+    Durable(durable::Options),
     /// Measures how often a replica lacks a new value, in comparison with redis-server.
     ReplicaLag,
     /// Measures the latency of FOREBAY.SYNC.
@@ -103,6 +105,7 @@ const ALL: &[(&str, &str)] = &[
     ("Misses and writes to the database", "miss"),
     ("Large requests, a full memory, and idle servers", "large"),
     ("Snapshots", "snapshots"),
+    ("The append-only log", "durable"),
     ("The lag of replicas", "replica-lag"),
     ("FOREBAY.SYNC", "sync"),
     ("Derived rules", "derived-rules"),
@@ -143,6 +146,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Miss(options) => miss::run(options),
         Measurement::Large(options) => large::run(options),
         Measurement::Snapshots(options) => snapshots::run(options),
+        Measurement::Durable(options) => durable::run(options),
         Measurement::ReplicaLag => forebay_binary().map(|_| replica_lag::run()),
         Measurement::Sync => forebay_binary().map(|_| invalidation::sync()),
         Measurement::DerivedRules => forebay_binary().map(|_| invalidation::derived_rules()),
