@@ -32,6 +32,9 @@ x-node: &node
     # Clients on the host cannot reach the containers' addresses, so a node must not name the other nodes to them.
     FOREBAY_ANNOUNCE_ALONE: "true"
     FOREBAY_SAVE: ${FOREBAY_SAVE:-60s}
+    # yes logs each write, so that a crash of all nodes loses at most two seconds.
+    FOREBAY_APPENDONLY: ${FOREBAY_APPENDONLY:-}
+    FOREBAY_APPENDFSYNC: ${FOREBAY_APPENDFSYNC:-}
     FOREBAY_MAXMEMORY: 256mb
     # The default depends on the preset. noeviction evicts only loaded rows.
     FOREBAY_MAXMEMORY_POLICY: ${FOREBAY_MAXMEMORY_POLICY:-}

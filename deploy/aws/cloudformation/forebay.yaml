@@ -76,6 +76,11 @@ Parameters:
     Description: The interval of snapshots on EFS, such as 10m, or off. EFS charges for each byte written.
     Default: 1h
     AllowedPattern: ^(off|[1-9][0-9]*[smhd])$
+  AppendOnly:
+    Type: String
+    Description: When the append-only log on EFS is synced. With everysec, a stop of all nodes loses at most two seconds. With off, there is no log.
+    Default: "off"
+    AllowedValues: ["off", everysec, always]
   NodeCount:
     Type: String
     Description: The number of cache nodes. A multiple of 3 loads the zones evenly.
@@ -544,6 +549,7 @@ Conditions:
   HasKafkaKmsKey: !Not [!Equals [!Ref KafkaKmsKeyArn, ""]]
   UsesKafkaIam: !And [!Condition HasKafka, !Equals [!Ref KafkaLogin, iam]]
   UsesKafkaPassword: !And [!Condition HasKafka, !Not [!Equals [!Ref KafkaLogin, iam]], !Not [!Equals [!Ref KafkaLogin, none]]]
+  HasLog: !Not [!Equals [!Ref AppendOnly, "off"]]
   HasClientCidr: !Not [!Equals [!Ref ClientCidr, ""]]
   HasRespName: !Not [!Equals [!Ref RespName, ""]]
   AllowsClusterClients: !Equals [!Ref AllowClusterClients, "true"]
@@ -1535,6 +1541,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -1722,6 +1730,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -1884,6 +1894,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2049,6 +2061,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2215,6 +2229,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2381,6 +2397,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2547,6 +2565,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2713,6 +2733,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2879,6 +2901,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -3045,6 +3069,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -3211,6 +3237,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -3377,6 +3405,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -3515,6 +3545,8 @@ Resources:
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: FOREBAY_SAVE, Value: !Ref SaveInterval}
+            - !If [HasLog, {Name: FOREBAY_APPENDONLY, Value: "yes"}, !Ref "AWS::NoValue"]
+            - !If [HasLog, {Name: FOREBAY_APPENDFSYNC, Value: !Ref AppendOnly}, !Ref "AWS::NoValue"]
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /dev/shm/data}

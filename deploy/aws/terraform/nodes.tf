@@ -15,6 +15,7 @@ locals {
       GROUPS_TOML              = var.groups
       TASK_MEMORY_MIB          = tostring(var.node_size.memory)
     },
+    var.append_only == "off" ? {} : { FOREBAY_APPENDONLY = "yes", FOREBAY_APPENDFSYNC = var.append_only },
     local.kafka_environment,
     var.settings,
   )

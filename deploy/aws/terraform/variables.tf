@@ -217,6 +217,17 @@ variable "maxmemory_policy" {
   }
 }
 
+variable "append_only" {
+  description = "When the append-only log on EFS is synced. With everysec, a stop of all nodes loses at most two seconds. With off, there is no log."
+  type        = string
+  default     = "off"
+
+  validation {
+    condition     = contains(["off", "everysec", "always"], var.append_only)
+    error_message = "Set append_only to off, everysec or always."
+  }
+}
+
 variable "settings" {
   description = "More variables of docs/settings.md for the nodes, such as { FOREBAY_MIN_ACKS = \"2\" }."
   type        = map(string)

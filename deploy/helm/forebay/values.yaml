@@ -31,6 +31,8 @@ settings:
   maxmemory: 800mb
   # The interval of snapshots, or "off". Each volume needs room for two of them.
   save: 60s
+  # For queues and sessions: also log each write, so that a crash of all pods loses at most two seconds.
+  # appendonly: true
 
 resources:
   requests: { cpu: "1", memory: 1Gi }

@@ -164,6 +164,33 @@ groups:
         annotations:
           summary: "A new table is not served, because existing keys could be its rows."
           runbook: docs/alerts.md#forebaytableheldback
+      - alert: ForebayDiskNearlyFull
+        expr: |-
+          forebay_disk_free_bytes < 0.1 * forebay_disk_size_bytes
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is more than 90 % full."
+          runbook: docs/alerts.md#forebaydisknearlyfull
+      - alert: ForebayLogFailing
+        expr: |-
+          forebay_aof_failing > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its append-only log, and refuses writes."
+          runbook: docs/alerts.md#forebaylogfailing
+      - alert: ForebayLogIsSlow
+        expr: |-
+          rate(forebay_aof_delayed_syncs_total[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is too slow for its append-only log, so writes wait."
+          runbook: docs/alerts.md#forebaylogisslow
       - alert: ForebaySnapshotIsOld
         expr: |-
           forebay_snapshot_age_seconds > 2 * forebay_snapshot_interval_seconds + 300

@@ -10,6 +10,9 @@ require_cluster_secret = true
 # single-server suits an application for one Redis server. With none, each node owns a share of the keys.
 preset = "single-server"
 
+# Queues and sessions survive a stop of all nodes.
+append_only = "everysec"
+
 existing_vpc = {
   id = "vpc-0123456789abcdef0"
   subnet_ids = {

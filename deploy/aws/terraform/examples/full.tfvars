@@ -10,6 +10,9 @@ require_cluster_secret = true
 # single-server suits an application for one Redis server. With none, each node owns a share of the keys.
 preset = "none"
 
+# Queues and sessions survive a stop of all nodes.
+append_only = "everysec"
+
 node_count = 6
 spot       = true
 
