@@ -72,14 +72,14 @@ fn a_huge_value_in_a_changed_row_evicts_no_session() {
     let mut client = cluster.nodes[0].connect();
     add_sessions(&mut client, 25_000);
     client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
-    assert_eq!(client.command("MGET item:1 item:2").words(), "old other");
+    assert_eq!(client.command("MGET item:1 item:2").to_string(), r#"["old", "other"]"#);
     database.sql(&format!(
         "UPDATE items SET name = 'new', body = repeat('x', {}) WHERE id = 1",
         60_000_000 * memory_scale()
     ));
     client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
     database.reset_statistics();
-    assert_eq!(client.command("MGET item:1 item:2").words(), "new other");
+    assert_eq!(client.command("MGET item:1 item:2").to_string(), r#"["new", "other"]"#);
     assert_eq!(database.loaded_rows("FROM items"), 1, "the other key has stayed");
     assert_no_eviction(&cluster);
 }
