@@ -69,7 +69,8 @@ fn a_node_holds_and_shows_few_forwarded_replies_of_clients_that_do_not_read() {
     }));
     let held = operator.figure("memory", "used_memory").saturating_sub(before);
     println!("the node holds {held} bytes, and CLIENT LIST shows {unsent:?}");
-    assert!(held < 6 * 3_000_000, "{held}");
+    // For each client, the node holds a bundle of two replies and a copy, instead of a hundred replies.
+    assert!(held < 6 * 5_000_000, "{held}");
     for client in &mut clients {
         assert!((0..100).all(|_| client.read_raw().expect("a reply").len() > 1_000_000));
     }

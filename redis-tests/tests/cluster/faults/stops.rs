@@ -85,7 +85,8 @@ fn raft_has_room_for_a_restart_of_the_owner_while_all_disks_are_full() {
 /// A file system that copies on write has no reserve.
 #[test]
 fn nodes_that_cannot_write_their_raft_logs_keep_their_keys() {
-    let (mut cluster, disks) = (Cluster::prepare(ClusterOptions::default()), [(); 3].map(|()| FaultyDisk::build()));
+    let (mut cluster, disks) =
+        (Cluster::prepare(ClusterOptions::with("--min-acks 2")), [(); 3].map(|()| FaultyDisk::build()));
     for (node, disk) in cluster.nodes.iter_mut().zip(&disks) {
         node.use_disk(disk);
         node.start();

@@ -33,7 +33,8 @@ impl AppendOnlyLog {
         let (mut written_at, mut warned_at) = (Instant::now(), None::<Instant>);
         loop {
             let syncs = self.work_due(written_at).await;
-            let (oldest, log) = (self.buffer.lock().unsynced_since, Arc::clone(&self));
+            // The write may also take appends that come after this line.
+            let (oldest, log) = (self.buffer.lock().unsynced_since.or(Some(Instant::now())), Arc::clone(&self));
             let mut writing = pin!(forebay_platform::spawn_blocking(move || log.write(syncs)));
             while tokio::time::timeout(CHECK_INTERVAL, &mut writing).await.is_err() {
                 if self.check_age(oldest) && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
