@@ -9,7 +9,10 @@ import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
 
 const [host, port, directory] = process.argv.slice(2);
-const FAULT_REPLY = /^(UNSURE|CLUSTERDOWN|TRYAGAIN|NOREPLICAS)\b/;
+// When all nodes restart, they load their files and forget their scripts, as Redis does.
+const FAULT_REPLY = process.env.ALL_NODES_RESTART
+  ? /^(UNSURE|CLUSTERDOWN|TRYAGAIN|NOREPLICAS|LOADING|NOSCRIPT)\b/
+  : /^(UNSURE|CLUSTERDOWN|TRYAGAIN|NOREPLICAS)\b/;
 const LOST_CONNECTION = /ECONNRESET|ECONNREFUSED|EPIPE|Connection is closed|connection close|max retries per request/;
 
 // A fault can affect requests this long before and after the application notices it.
