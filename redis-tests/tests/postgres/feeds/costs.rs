@@ -286,7 +286,7 @@ fn the_index_of_lists_stays_within_its_share_of_memory() {
     let ids: String = (1..100).map(|id| format!(",{id}")).collect();
     let lists = Vec::from_iter((1000..2000).map(|id| format!("g:{id}{ids}")));
     let (changed, loaded) = store.effect(&lists, "UPDATE actor SET name = 'z' WHERE actor_id = 150");
-    // A tenth of the limit holds the elements of 672 lists.
-    assert_eq!((changed, loaded, store.figure("keys_indexed_by_part")), (0, 328, 672 * 100 + 328));
+    // A tenth of the limit holds the elements and the names of 652 lists.
+    assert_eq!((changed, loaded, store.figure("keys_indexed_by_part")), (0, 348, 652 * 100 + 348));
     assert_eq!(store.effect(&lists, "UPDATE actor SET name = 'z' WHERE actor_id = 99"), (1000, 1000));
 }
