@@ -16,7 +16,7 @@ use std::time::Duration;
 use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::process::{Signal, eventually, send_signal};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};
 
@@ -87,6 +87,34 @@ impl Guest {
         self.database.sql(sql);
         self.client.await_reply("FOREBAY.SYNC", &Reply::ok());
         assert_eq!(self.get(key), expected, "{key} after {sql}");
+    }
+}
+
+/// Stops processes of a database, until this is dropped.
+struct Stall(Vec<u32>);
+
+impl Stall {
+    /// Stops the process that sends the log.
+    fn of_sender(database: &Database) -> Stall {
+        Stall::of(database, "SELECT active_pid FROM pg_replication_slots")
+    }
+
+    /// Stops the processes whose ids the query returns.
+    fn of(database: &Database, query: &str) -> Stall {
+        let stall = Stall(database.sql(query).lines().map(|id| id.parse().unwrap()).collect());
+        assert!(!stall.0.is_empty(), "{query}");
+        for process in &stall.0 {
+            send_signal(*process, Signal::STOP).unwrap();
+        }
+        stall
+    }
+}
+
+impl Drop for Stall {
+    fn drop(&mut self) {
+        for process in &self.0 {
+            let _ended = send_signal(*process, Signal::CONT);
+        }
     }
 }
 

@@ -246,12 +246,14 @@ impl Endpoint {
         }
     }
 
-    /// The reason for doubt in the open connections, if a server has refused the last login.
-    pub(crate) fn doubt(&self) -> Option<String> {
-        match &self.latest.lock().as_ref()?.outcome {
-            ProbeOutcome::Refused(reason) => Some(ProbeOutcome::doubt(reason)),
-            _ => None,
+    /// The reason for doubt in a connection of `generation`: a server has refused the last login,
+    /// or a login has begun a new generation.
+    pub(crate) fn doubt(&self, generation: Generation) -> Option<String> {
+        if let Some(Probe { outcome: ProbeOutcome::Refused(reason), .. }) = self.latest.lock().as_deref() {
+            return Some(ProbeOutcome::doubt(reason));
         }
+        // This check comes second, because a login begins its generation before it ends the doubt.
+        (generation != self.generation()).then(|| "the database has moved".to_owned())
     }
 
     /// Runs the probes that [`Self::recent_probe`] asks for.

@@ -5,29 +5,12 @@ use std::time::Duration;
 
 use forebay_redis_tests::connection::encode;
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::process::{Signal, eventually, send_signal};
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 
-use super::{Guest, TIMEOUT, USERS, begin, group, names};
+use super::{Guest, Stall, TIMEOUT, USERS, begin, group, names};
 
 const AUTO: &str = "invalidated_by = 'auto'";
-
-/// Stops the process that sends the log, until this is dropped.
-struct Stall(u32);
-
-impl Stall {
-    fn begin(database: &Database) -> Stall {
-        let sender = database.sql("SELECT active_pid FROM pg_replication_slots").parse().unwrap();
-        send_signal(sender, Signal::STOP).unwrap();
-        Stall(sender)
-    }
-}
-
-impl Drop for Stall {
-    fn drop(&mut self) {
-        let _ended = send_signal(self.0, Signal::CONT);
-    }
-}
 
 fn assert_suspended(guest: &mut Guest, reason: &str) {
     assert_eq!(guest.client.command("FOREBAY.SYNC 0"), Reply::ok());
@@ -39,7 +22,7 @@ fn assert_suspended(guest: &mut Guest, reason: &str) {
 fn the_meters_show_a_feed_that_reads_nothing() {
     let mut guest = Guest::start(USERS, &names("users", "wal"), &["--feed-down-ttl", "1m"]);
     guest.get("users:1");
-    let stall = Stall::begin(&guest.database);
+    let stall = Stall::of_sender(&guest.database);
     guest.database.sql("UPDATE users SET name = 'Eva' WHERE id = 1");
     assert!(eventually(TIMEOUT, || guest.figure("feed_lag_ms") > 4000));
     drop(stall);
@@ -51,7 +34,7 @@ fn the_meters_show_a_feed_that_reads_nothing() {
 fn the_first_read_after_a_long_pause_is_not_old() {
     let mut guest = Guest::start(USERS, &names("users", "wal"), &["--feed-down-ttl", "5s"]);
     guest.get("users:1");
-    let stall = Stall::begin(&guest.database);
+    let stall = Stall::of_sender(&guest.database);
     guest.node.process().pause();
     guest.database.sql("UPDATE users SET name = 'Eva'");
     // The pause is the fault: it lasts as long as the limit.

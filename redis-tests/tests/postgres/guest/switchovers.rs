@@ -3,12 +3,13 @@
 use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::cluster::balancer::Balancer;
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::http;
 use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::forebay_command;
 use forebay_test_postgres::PoolMode;
 
-use super::{FEEDS, Guest, TIMEOUT, USERS, group, names};
+use super::{FEEDS, Guest, Stall, TIMEOUT, USERS, group, names};
 
 const RENAME: &str = "UPDATE users SET name = 'Eva' WHERE id = 1";
 const SESSIONS: &str = "FROM pg_stat_activity WHERE application_name ~ '^forebay'";
@@ -212,22 +213,44 @@ fn write_behind_leaves_a_writable_former_primary() {
     assert!(eventually(TIMEOUT, has_arrived));
 }
 
-#[test]
-fn write_behind_waits_while_the_new_primary_refuses_the_login() {
+/// A node with a write-behind group, and the new primary, which refuses the node's login.
+fn refused_at_new_primary(args: &[&str]) -> (Guest, Balancer, Database) {
     let database = Database::start(&format!("{USERS} CREATE ROLE app SUPERUSER LOGIN"));
     let ((name, url), new) = (name_of(&database), database.standby());
     let save = "write = 'behind'\nsave = 'INSERT INTO users VALUES ($1, $2)'";
     let groups = names("users", "wal") + &group("new", "SELECT name FROM users WHERE id = $1", save);
-    let mut guest = Guest::at(database, &url.replace("postgres@", "app@"), &groups, &[]);
+    let mut guest = Guest::at(database, &url.replace("postgres@", "app@"), &groups, args);
     assert_eq!(guest.get("users:1"), Reply::bulk("Ann"));
     new.sql("SELECT pg_promote()");
     new.sql("ALTER ROLE app NOLOGIN");
     name.lead_to(loopback(new.port()));
     assert!(eventually(TIMEOUT, || guest.client.command("FOREBAY.SYNC").words().contains("may have moved")));
+    (guest, name, new)
+}
 
+#[test]
+fn write_behind_waits_while_the_new_primary_refuses_the_login() {
+    let (mut guest, _name, new) = refused_at_new_primary(&[]);
     assert_eq!(guest.client.command("SET new:10 Uma"), Reply::ok());
     guest.await_log("pending writes are tried again");
     new.sql("ALTER ROLE app LOGIN");
+    new.await_sql("SELECT name FROM users WHERE id = 10", "Uma");
+    assert_eq!(guest.database.sql("SELECT count(*) FROM users WHERE id = 10"), "0");
+}
+
+#[test]
+fn write_behind_leaves_a_connection_whose_check_outlasts_the_move() {
+    let (mut guest, _name, new) = refused_at_new_primary(&["--origin-load-timeout", "6s"]);
+    let stall = Stall::of(&guest.database, &format!("SELECT pid {SESSIONS} AND backend_type = 'client backend'"));
+    assert_eq!(guest.client.command("SET new:10 Uma"), Reply::ok());
+    let is_checking = || {
+        let metrics = http::request(loopback(guest.node.ports().metrics), "GET", "/metrics", "").unwrap().body;
+        metrics.lines().any(|line| line.contains("state=\"in_use\"") && line.ends_with(" 1"))
+    };
+    assert!(eventually(TIMEOUT, is_checking));
+    new.sql("ALTER ROLE app LOGIN");
+    guest.await_log("leads to another server or a restarted one");
+    drop(stall);
     new.await_sql("SELECT name FROM users WHERE id = 10", "Uma");
     assert_eq!(guest.database.sql("SELECT count(*) FROM users WHERE id = 10"), "0");
 }

@@ -72,9 +72,10 @@ impl Lease {
         let is_in_doubt = self.index == 0
             && self.database().established_connections() > 0
             && self.targets.primary().recent_probe(TRUSTED_SERVER).await.outcome.casts_doubt();
-        let (now, generation) = (Instant::now(), self.targets.primary().generation());
+        let now = Instant::now();
         let is_fit = |idle: &Connection| {
-            idle.generation == generation && idle.reader_until.is_none_or(|until| now < until && !self.needs_primary)
+            idle.generation == self.targets.primary().generation()
+                && idle.reader_until.is_none_or(|until| now < until && !self.needs_primary)
         };
         let Some(mut idle) = self.idle.take() else {
             return Box::pin(self.connect()).await;
@@ -83,6 +84,8 @@ impl Lease {
         if is_fit(&idle)
             && (is_fresh || Box::pin(within(limit, idle.session.ping())).await.is_ok())
             && (!is_in_doubt || matches!(Box::pin(within(limit, idle.session.is_demoted())).await, Ok(false)))
+            // A login may have reached another server during these round trips.
+            && is_fit(&idle)
         {
             return Ok(idle);
         }

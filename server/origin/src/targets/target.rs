@@ -97,7 +97,7 @@ pub(super) struct State {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) session: OriginSession,
-    pub(super) generation: Generation,
+    pub(crate) generation: Generation,
     pub(super) opened_at: Instant,
     pub(super) idle_since: Instant,
     /// The end of its life, if it leads to a standby in place of the primary.

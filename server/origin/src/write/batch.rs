@@ -185,7 +185,7 @@ impl GroupWrites {
             Err(error) => return Sent::failed(part.len(), Failure::before(error)),
         };
         // A former primary would take the writes, and the new one would lack them. Write-behind can wait.
-        let doubt = lock_wait.and_then(|_| targets.primary().doubt());
+        let doubt = lock_wait.and_then(|_| targets.primary().doubt(connection.generation));
         if let Some(reason) =
             doubt.or_else(|| (!may_begin()).then(|| "the write was cancelled before it was sent".to_owned()))
         {
