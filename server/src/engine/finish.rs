@@ -181,11 +181,13 @@ impl Engine {
                     (true, _) if session.caller.is_relayed => Step::Misplaced { epoch: 0 },
                     (true, _) => self.run_again(session, args, reply, load_results),
                     (false, _) if matches!(wait, Wait::NoReplicas { .. }) => {
+                        self.keep_script(command, args);
                         self.answer_error(session, &CommandError::text(NO_REPLICAS), reply);
                         Step::Done
                     }
                     (false, EntryPort::Peer) => Step::Misplaced { epoch: self.node.topology.load().epoch() },
                     (false, EntryPort::Open | EntryPort::Direct) => {
+                        self.keep_script(command, args);
                         let is_loading = self.node.snapshots.is_loading();
                         let error = if is_loading { CommandError::text(LOADING) } else { CommandError::Down };
                         self.answer_error(session, &error, reply);
@@ -281,6 +283,9 @@ impl Engine {
         session.end_caching();
         if command.spec.code.is_some() && !session.caller.is_internal {
             monitor::show_script(&self.node, session, command, args);
+            if failed {
+                self.keep_script(command, args);
+            }
         }
         self.account(session, command, args, clock, failed);
     }
@@ -315,6 +320,21 @@ impl Engine {
         Step::Done
     }
 
+    /// Writes the error of a request that its owner has not answered.
+    fn fail(
+        &self,
+        session: &mut Session,
+        command: &'static Command,
+        args: Args<'_>,
+        reply: &mut Reply,
+        error: &CommandError,
+        clock: &mut Instant,
+    ) {
+        self.keep_script(command, args);
+        self.answer_error(session, error, reply);
+        self.account(session, command, args, clock, true);
+    }
+
     /// Writes the reply to a forwarded request, or lets the request be routed again.
     fn conclude(
         &self,
@@ -327,14 +347,8 @@ impl Engine {
     ) -> Step {
         match outcome {
             ForwardOutcome::Again { epoch } => return Step::Wait(Wait::Unsettled { epoch }),
-            ForwardOutcome::Uncertain => {
-                self.answer_error(session, &forward::uncertain(), reply);
-                self.account(session, command, args, clock, true);
-            }
-            ForwardOutcome::Refused(error) => {
-                self.answer_error(session, &error, reply);
-                self.account(session, command, args, clock, true);
-            }
+            ForwardOutcome::Uncertain => self.fail(session, command, args, reply, &forward::uncertain(), clock),
+            ForwardOutcome::Refused(error) => self.fail(session, command, args, reply, &error, clock),
             ForwardOutcome::Replied(content) => {
                 let failed = content.first() == Some(&b'-');
                 forward::conclude(reply, content);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_resp::{Protocol, Reply, take_number};
+use forebay_resp::{Args, Protocol, Reply, take_number};
 use forebay_script::{Script, Sha};
 use futures_util::future::join_all;
 
@@ -17,6 +17,8 @@ use super::forward::{ForwardOutcome, PackedRequests};
 use super::patience::Patience;
 use super::{Engine, forward};
 use crate::base::error::CommandError;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Code;
 use crate::command::session::Session;
 use crate::redis::scripts;
 use crate::redis::scripts::cache::ScriptOrigin;
@@ -72,6 +74,20 @@ impl Engine {
             }
         }
         Ok(false)
+    }
+
+    /// Caches the script of an EVAL that a fault of the cluster may have kept from running. Clients
+    /// send EVALSHA from then on, and ioredis does not recover from `NOSCRIPT` in a transaction.
+    #[cold]
+    pub(super) fn keep_script(&self, command: &Command, args: Args<'_>) {
+        let cache = &self.node.scripts.cache;
+        if command.spec.code == Some(Code::Source)
+            && !self.node.is_frontend()
+            && cache.read().get(&Sha::of(&args[1])).is_none()
+            && let Ok(script) = Script::compile(&args[1])
+        {
+            cache.write().insert(Arc::new(script), ScriptOrigin::Eval);
+        }
     }
 
     /// If this fails, the next run finds the same error, and reports it.

@@ -186,8 +186,10 @@ impl Engine {
     ) -> Option<Result<(), CommandError>> {
         let content = match outcome {
             ForwardOutcome::Replied(content) => content,
-            ForwardOutcome::Refused(error) => return Some(Err(error)),
-            ForwardOutcome::Uncertain if !only_reads => return Some(Err(forward::uncertain())),
+            ForwardOutcome::Refused(error) => return Some(Err(self.failed(&transaction, error))),
+            ForwardOutcome::Uncertain if !only_reads => {
+                return Some(Err(self.failed(&transaction, forward::uncertain())));
+            }
             ForwardOutcome::Uncertain | ForwardOutcome::Again { .. } => {
                 (session.transaction, session.is_queueing) = (Some(transaction), true);
                 return None;
@@ -197,7 +199,7 @@ impl Engine {
             session.wrote_at(by);
         }
         if let Err(error) = forward::error_in(&content) {
-            return Some(Err(of_exec(error)));
+            return Some(Err(self.failed(&transaction, of_exec(error))));
         }
         let mut rest = content.clone();
         let _count = take_number(&mut rest, b'*');
@@ -205,6 +207,15 @@ impl Engine {
         self.count_together(session, &QueuedCommand::all_in(&arguments), replies, 0);
         forward::conclude(reply, content);
         Some(Ok(()))
+    }
+
+    /// Passes on the error of a transaction that its owner may not have run.
+    #[cold]
+    fn failed(&self, transaction: &Transaction, error: CommandError) -> CommandError {
+        for queued in QueuedCommand::all_in(&transaction.arguments()) {
+            self.keep_script(queued.command, queued.args());
+        }
+        error
     }
 
     /// True if the user may no longer call one of the commands.
@@ -256,7 +267,7 @@ impl Engine {
         if transaction.is_aborted {
             return Err(CommandError::text("EXECABORT Transaction discarded because of previous errors."));
         }
-        self.exec(session, &transaction, reply).await
+        self.exec(session, &transaction, reply).await.map_err(|error| self.failed(&transaction, error))
     }
 
     /// Stores the present versions of the keys.
