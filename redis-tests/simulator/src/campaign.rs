@@ -108,10 +108,11 @@ fn print(case: Case, violation: &str) {
     println!("seed {}: {violation}\n  replay: {program} {}", case.seed, arguments(case).join(" "));
 }
 
-fn arguments(Case { seed, scene, without }: Case) -> Vec<String> {
+fn arguments(Case { seed, scene, has_power_failures, without }: Case) -> Vec<String> {
     let scene = scene.and_then(|scene| Some(format!("--scene={}", scene.to_possible_value()?.get_name())));
     let without = without.map(|mutation| format!("--without={}", mutation.guard.as_str()));
-    [format!("--seed={seed}")].into_iter().chain(scene).chain(without).collect()
+    let power_failures = has_power_failures.then(|| "--power-failures".to_owned());
+    [format!("--seed={seed}")].into_iter().chain(scene).chain(power_failures).chain(without).collect()
 }
 
 fn check(case: Case, twice: bool) -> Report {

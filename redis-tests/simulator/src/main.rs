@@ -60,6 +60,9 @@ struct Options {
     /// Play all scenes with each seed, and those of the guards also without their guard
     #[arg(long, group = "mode")]
     scenes: bool,
+    /// Give each seed an append-only log, frequent power failures and no glitches
+    #[arg(long, conflicts_with_all = ["scene", "scenes"])]
+    power_failures: bool,
     /// Switch this guard off, and search for a seed that notices it. A replay fails if it does
     #[arg(long, conflicts_with_all = ["scenes", "guards"], value_name = "GUARD")]
     #[arg(value_parser = PossibleValuesParser::new(MUTATIONS.iter().map(|mutation| mutation.guard.as_str())))]
@@ -89,7 +92,7 @@ fn main() -> ExitCode {
 
 fn passes(options: &Options) -> bool {
     let without = MUTATIONS.iter().find(|mutation| options.without.as_deref() == Some(mutation.guard.as_str()));
-    let case = |seed| Case { seed, scene: options.scene, without };
+    let case = |seed| Case { seed, scene: options.scene, has_power_failures: options.power_failures, without };
     match options.seed {
         Some(seed) if options.here => run::run(case(seed), options.requests),
         Some(seed) => return campaign::replay(case(seed), options.requests),
@@ -113,5 +116,10 @@ fn passes(options: &Options) -> bool {
 fn all_scenes(seed: u64) -> impl Iterator<Item = Case> {
     let guarded = Scene::value_variants().iter().map(|scene| (*scene, None));
     let unguarded = MUTATIONS.iter().flat_map(|it| it.scenes.iter().map(move |scene| (*scene, Some(it))));
-    guarded.chain(unguarded).map(move |(scene, without)| Case { seed, scene: Some(scene), without })
+    guarded.chain(unguarded).map(move |(scene, without)| Case {
+        seed,
+        scene: Some(scene),
+        has_power_failures: false,
+        without,
+    })
 }

@@ -84,6 +84,17 @@ impl Plan {
         }
     }
 
+    /// As [`Self::draw`], but always with a log and frequent power failures, and without glitches.
+    pub(crate) fn draw_with_power_failures() -> Plan {
+        let mut plan = Plan::draw();
+        if plan.appendfsync.is_none() {
+            plan.appendfsync = Some(one_of(&["always", "always", "everysec"]));
+            plan.requests.push(Request::Ledger);
+        }
+        plan.faults.extend([Fault::PowerLoss, Fault::PowerLosses, one_of(&[Fault::FullDisk, Fault::Blackout])]);
+        Plan { pause: Duration::from_millis(one_of(&[300, 500, 1500])), has_glitches: false, ..plan }
+    }
+
     /// Three nodes, of which one owns all slots and answers all reads.
     pub(crate) fn plain() -> Plan {
         let (replica_reads, row_ttl) = ("off", "1h");

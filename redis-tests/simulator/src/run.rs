@@ -50,6 +50,7 @@ thread_local! {
 pub(crate) struct Case {
     pub(crate) seed: u64,
     pub(crate) scene: Option<Scene>,
+    pub(crate) has_power_failures: bool,
     pub(crate) without: Option<&'static Mutation>,
 }
 
@@ -99,7 +100,8 @@ pub(crate) fn run(case: Case, shows_requests: bool) -> ! {
     let simulation = move || {
         std::panic::set_hook(Box::new(|panic| fail(panic.to_string())));
         system::start(case.seed);
-        let plan = case.scene.map_or_else(Plan::draw, Scene::plan);
+        let draw = if case.has_power_failures { Plan::draw_with_power_failures } else { Plan::draw };
+        let plan = case.scene.map_or_else(draw, Scene::plan);
         if case.scene.is_none() && case.without.is_some_and(|mutation| !(mutation.matters_in)(&plan)) {
             REPORT.with_borrow_mut(|report| report.is_skipped = true);
             end(None);
