@@ -17,7 +17,8 @@ const WORKERS = 2;
 const PRODUCERS = 2;
 const DELAY_MS = 50;
 const RECOVERY = { lockDuration: 5000, stalledInterval: 5000 };
-const JOB_LIMIT_MS = 60_000;
+// Between two restarts of all nodes, the cluster serves too briefly for BullMQ to recover a stalled job.
+const JOB_LIMIT_MS = process.env.ALL_NODES_RESTART ? 900_000 : 60_000;
 
 // A worker reports these if a fault outlasts its lock, or if ioredis sends a script again.
 const LOST_LOCK = /Missing lock|Lock mismatch|could not renew lock|is not in the active state/;
@@ -57,7 +58,9 @@ async function addFlow(round) {
 
 /** Returns true if the job has completed, and false if a fault has made it fail. */
 async function awaitJob(id, attempts) {
-  assert(await eventually(JOB_LIMIT_MS, () => ended.has(id)), `no event reports the end of ${id}`);
+  if (!(await eventually(JOB_LIMIT_MS, () => ended.has(id)))) {
+    assert.fail(`no event reports the end of ${id}, whose state is ${await queue.getJobState(id)}`);
+  }
   const job = await untilItSucceeds(() => queue.getJob(id));
   if (job.failedReason?.includes("stalled more than")) {
     givenUp++;
