@@ -1,8 +1,5 @@
 //! The shares of `maxmemory` that the node's own buffers may take, so that they evict no client's key.
 //! Like the used memory, the limit belongs to the whole process.
-//!
-//! All budgets together are more than the keys usually leave. So they shrink when persistent keys would
-//! be the next to be evicted ([`note_spare`]).
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash};
@@ -10,12 +7,6 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 static MAXMEMORY: AtomicUsize = AtomicUsize::new(0);
-
-/// The budgets have this many quarters of their size at present.
-static QUARTERS: AtomicUsize = AtomicUsize::new(4);
-
-/// Each such part of `maxmemory` that is spare allows a further quarter of the budgets.
-const SPARE_FOR_QUARTER: u64 = 24;
 
 /// The rounds of housekeeping for which the buffers of the last transfer may still exist.
 static TRANSFER_ROUNDS: AtomicUsize = AtomicUsize::new(0);
@@ -31,8 +22,7 @@ pub struct Budget(usize);
 /// The index of keys by their parts.
 pub const INDEX: Budget = Budget(4);
 
-/// The keys and values of writes that the database does not have yet. They take four times as much,
-/// because the entry, the journal and a batch have copies.
+/// Writes that the database does not have yet. Their batches take several times as much.
 pub const PENDING_WRITES: Budget = Budget(16);
 
 /// Each queue of changes or messages, and the table of tracked keys.
@@ -47,14 +37,6 @@ pub const QUERIES: Budget = Budget(256);
 /// Sets the limit, or 0 for none.
 pub fn set_maxmemory(bytes: u64) {
     MAXMEMORY.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
-}
-
-/// Notes the bytes that can be allocated before a persistent key is evicted. Returns the part of
-/// `maxmemory` that the budgets are shares of from now on.
-pub fn note_spare(bytes: u64, maxmemory: u64) -> u64 {
-    let quarters = bytes.checked_div(maxmemory / SPARE_FOR_QUARTER).map_or(4, |more| 1 + more.min(3));
-    QUARTERS.store(quarters as usize, Relaxed);
-    maxmemory - maxmemory / 4 * (4 - quarters)
 }
 
 /// Notes a step of an export or a full sync.
@@ -80,12 +62,6 @@ impl Budget {
             0 => most,
             limit => limit.div_ceil(self.0).min(most),
         }
-    }
-
-    /// As [`Self::up_to`], but down to a quarter of the share while memory is short.
-    #[inline]
-    pub fn now_up_to(self, most: usize) -> usize {
-        Budget(self.0 * 4 / QUARTERS.load(Relaxed)).up_to(most)
     }
 }
 

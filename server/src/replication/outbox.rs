@@ -336,7 +336,7 @@ impl State {
 }
 
 fn limit() -> usize {
-    budget::QUEUE.now_up_to(LIMIT).max(LEAST_LIMIT)
+    budget::QUEUE.up_to(LIMIT).max(LEAST_LIMIT)
 }
 
 #[cfg(test)]

@@ -141,7 +141,7 @@ async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeF
                 }
             }
             Ok(()) = rules.changed() => handling.push_back(agree(rules.clone())),
-            next = next, if unconfirmed < budget::QUEUE.now_up_to(MAX_UNCONFIRMED) => {
+            next = next, if unconfirmed < budget::QUEUE.up_to(MAX_UNCONFIRMED) => {
                 let Some((place, event)) = next else { return };
                 // New rules come before the events that follow them, so that a barrier waits for them.
                 if rules.has_changed().unwrap_or_default() {

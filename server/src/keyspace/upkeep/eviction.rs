@@ -178,20 +178,9 @@ pub fn relieve(upkeep: &Upkeep, peer: NodeNumber, shortage: Shortage) {
     }
 }
 
-/// The bytes that can be allocated before a persistent key is evicted, or a write is refused.
-pub(super) fn spare(upkeep: &Upkeep) -> u64 {
-    upkeep.core.settings.memory_budget().map_or(u64::MAX, |budget| {
-        let limit = upkeep.core.settings.maxmemory.load(Relaxed);
-        (budget + upkeep.core.store.spare_bytes(limit, index_bytes(upkeep))).saturating_sub(used(upkeep))
-    })
-}
-
 fn scope(upkeep: &Upkeep) -> EvictionScope {
-    upkeep.core.store.eviction_scope(upkeep.core.settings.maxmemory.load(Relaxed), index_bytes(upkeep))
-}
-
-fn index_bytes(upkeep: &Upkeep) -> u64 {
-    if upkeep.cache.has_parts() { upkeep.cache.freshness.parts.bytes() } else { 0 }
+    let index = if upkeep.cache.has_parts() { upkeep.cache.freshness.parts.bytes() } else { 0 };
+    upkeep.core.store.eviction_scope(upkeep.core.settings.maxmemory.load(Relaxed), index)
 }
 
 /// The owners' recent shares of this node's memory. `None` if the node has no peers.

@@ -22,7 +22,7 @@ use crate::redis::{pubsub, tracking};
 /// Time between two checks of memory and connections.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// The fences' memory is tidied after this many checks, and after each change of their budget.
+/// The fences' memory is tidied after this many checks, and after each change of `maxmemory`.
 const CHECKS_PER_TIDYING: u32 = 50;
 
 /// Starts the thread and the tasks. They end with `tasks`.
@@ -65,7 +65,7 @@ fn check_periodically(upkeep: &Upkeep, stopped: &Receiver<Infallible>) {
     memory::keep_empty_pages();
     while stopped.try_recv() != Err(TryRecvError::Disconnected) {
         forebay_tasks::fail_point("housekeeping");
-        let limit = budget::note_spare(eviction::spare(upkeep), upkeep.core.settings.maxmemory.load(Relaxed));
+        let limit = upkeep.core.settings.maxmemory.load(Relaxed);
         if std::mem::replace(&mut known_limit, limit) != limit || checks.next() == Some(0) {
             upkeep.cache.freshness.memory.tidy(limit, Instant::now());
         }

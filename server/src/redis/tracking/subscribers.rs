@@ -30,7 +30,7 @@ const SILENCE: Duration = Duration::from_secs(10);
 /// counts twice until its old token ends.
 const MAX_SUBSCRIBERS: usize = 1024;
 
-/// The limits of one node's queue: the number of changes, and their bytes.
+/// The limits of one node's queue: the number of changes, and the bytes of their keys.
 const MAX_QUEUED: usize = 64 * 1024;
 const MAX_QUEUED_BYTES: usize = 16 << 20;
 
@@ -148,7 +148,7 @@ impl Subscriber {
     fn put(&self, what: ChangedKeys, writer: Option<Writer>) {
         let quiet =
             writer.filter(|writer| writer.reader == ReaderId::node(self.number)).map_or(0, |writer| writer.client);
-        let (bytes, most) = (size_of::<TrackedChange>() + key_bytes(&what), budget::QUEUE.now_up_to(MAX_QUEUED_BYTES));
+        let (bytes, most) = (key_bytes(&what), budget::QUEUE.up_to(MAX_QUEUED_BYTES));
         self.queue.push(TrackedChange { what, quiet }, bytes, |count, held| count < MAX_QUEUED && held + bytes <= most);
     }
 

@@ -101,7 +101,7 @@ impl TrackingTable {
     /// Removes and returns one key if the table has more than `limit` keys, or exceeds its budget. A `limit`
     /// of 0 allows any number.
     pub(crate) fn take_surplus(&self, limit: usize) -> Option<(Bytes, Readers)> {
-        if (limit == 0 || self.keys() <= limit) && self.bytes() <= budget::QUEUE.now_up_to(usize::MAX) {
+        if (limit == 0 || self.keys() <= limit) && self.bytes() <= budget::QUEUE.up_to(usize::MAX) {
             return None;
         }
         for _ in 0..self.parts.len() {

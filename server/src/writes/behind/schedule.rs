@@ -119,7 +119,7 @@ impl Schedule {
     pub(crate) fn check_room(&self, key: &[u8], bytes: u64) -> Result<(), String> {
         /// The approximate memory of a pending key besides its value, in the store and the journal.
         const BYTES_OF_KEY: usize = 256;
-        let budget = budget::PENDING_WRITES.now_up_to(usize::MAX);
+        let budget = budget::PENDING_WRITES.up_to(usize::MAX);
         let (max_bytes, max_keys) = (self.max_bytes.min(budget as u64), MAX_KEYS.min(budget.div_ceil(BYTES_OF_KEY)));
         let before = self.by_key.get(key).map(|planned| planned.bytes);
         let total = self.bytes - self.oversized_bytes + bytes;

@@ -53,22 +53,12 @@ impl Store {
     /// The entries among which the policy chooses at present, with a memory limit of `limit` bytes.
     /// `attached` are the bytes outside the store that the expendable entries cause.
     pub fn eviction_scope(&self, limit: u64, attached: u64) -> EvictionScope {
+        let expendable = || self.cells().iter().map(ShardCell::expendable_bytes).sum::<u64>();
         match self.settings().policy() {
-            EvictionPolicy::AllKeysLrfu if self.spare_bytes(limit, attached) > 0 => EvictionScope::Expendable,
-            policy => policy.scope(),
-        }
-    }
-
-    /// About the bytes that eviction can free before it comes to the keys that the policy protects.
-    /// The arguments are those of [`Self::eviction_scope`].
-    pub fn spare_bytes(&self, limit: u64, attached: u64) -> u64 {
-        let expendable = self.cells().iter().map(ShardCell::expendable_bytes).sum::<u64>();
-        match self.settings().policy() {
-            EvictionPolicy::AllKeysLrfu => {
-                expendable.saturating_sub((limit / EXPENDABLE_SHARE).saturating_sub(attached))
+            EvictionPolicy::AllKeysLrfu if expendable() > (limit / EXPENDABLE_SHARE).saturating_sub(attached) => {
+                EvictionScope::Expendable
             }
-            policy if policy.scope() == EvictionScope::All => limit,
-            _ => expendable,
+            policy => policy.scope(),
         }
     }
 

@@ -192,7 +192,7 @@ impl RemoteListener {
     }
 
     pub(super) fn push(&self, message: &Publication) {
-        let most = budget::QUEUE.now_up_to(MAX_QUEUED).max(BACKLOG_BYTES);
+        let most = budget::QUEUE.up_to(MAX_QUEUED).max(BACKLOG_BYTES);
         if !self.queue.push(message.clone(), message.size(), |_, bytes| bytes < most) {
             self.go_away();
         }

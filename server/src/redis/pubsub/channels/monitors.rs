@@ -87,7 +87,7 @@ impl Monitors {
 
     /// Adds a line to all transcripts.
     pub fn transcribe(&self, line: impl Fn() -> Bytes) {
-        let (line, limit) = (std::cell::LazyCell::new(line), budget::QUEUE.now_up_to(MAX_BYTES));
+        let (line, limit) = (std::cell::LazyCell::new(line), budget::QUEUE.up_to(MAX_BYTES));
         self.change(|state| {
             for Transcript { lines, bytes, .. } in state.transcripts.values_mut() {
                 lines.take_if(|_| *bytes > limit);
