@@ -17,8 +17,7 @@ const WORKERS = 2;
 const PRODUCERS = 2;
 const DELAY_MS = 50;
 const RECOVERY = { lockDuration: 5000, stalledInterval: 5000 };
-// Between two restarts of all nodes, the cluster serves too briefly for BullMQ to recover a stalled job.
-const JOB_LIMIT_MS = process.env.ALL_NODES_RESTART ? 900_000 : 60_000;
+const JOB_LIMIT_MS = 60_000;
 
 // A worker reports these if a fault outlasts its lock, or if ioredis sends a script again.
 const LOST_LOCK = /Missing lock|Lock mismatch|could not renew lock|is not in the active state/;
