@@ -290,6 +290,13 @@ impl Replication {
         self.peers.read().values().map(|peer| peer.outbox.queued()).sum()
     }
 
+    /// Drops the records for peers that are far behind, because memory is short.
+    pub fn give_way(&self) {
+        for peer in self.peers.read().values() {
+            peer.outbox.give_way();
+        }
+    }
+
     pub fn counts(&self) -> &ReplicationCounts {
         &self.counts
     }

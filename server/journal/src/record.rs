@@ -168,7 +168,7 @@ impl KeyRecord {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(self.most_encoded_bytes());
         let kind = match self {
             KeyRecord::Done { .. } => DONE,
             KeyRecord::Pending { sources, .. } if *sources == Sources::default() => PENDING,
@@ -180,9 +180,18 @@ impl KeyRecord {
         changes.put(&mut out);
         put(&mut out, entry.as_ref());
         if kind == WITH_SOURCES {
-            put(&mut out, Some(&sources.encode()));
+            let sources = sources.encode();
+            out.reserve_exact(size_of::<u32>() + sources.len());
+            put(&mut out, Some(&sources));
         }
         out.into()
+    }
+
+    /// Without the sources. The store keeps a record's buffer, so it must not grow by doubling.
+    fn most_encoded_bytes(&self) -> usize {
+        let KeyRecord::Pending { changes, entry, .. } = self else { return OVERHEAD };
+        let fields = if let Some(NewValue::Fields(fields)) = &changes.saves { fields.len() } else { 0 };
+        OVERHEAD + changes.bytes() + 2 * size_of::<u32>() * fields + entry.as_ref().map_or(0, Bytes::len)
     }
 
     /// `None` if the bytes are not a valid record.

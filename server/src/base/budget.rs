@@ -6,6 +6,8 @@ use std::hash::{BuildHasher, Hash};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
+
 static MAXMEMORY: AtomicUsize = AtomicUsize::new(0);
 
 /// The rounds of housekeeping for which the buffers of the last transfer may still exist.
@@ -15,6 +17,9 @@ const ROUNDS_AFTER_TRANSFER: usize = 10;
 /// The most bytes by which transfers may exceed the limit.
 const MOST_FOR_TRANSFERS: usize = 16 << 20;
 
+/// A buffer that gives way to clients' keys keeps one part in this many of its share.
+pub const GIVING_WAY: usize = 4;
+
 /// One part in this many of `maxmemory`.
 #[derive(Clone, Copy)]
 pub struct Budget(usize);
@@ -22,7 +27,8 @@ pub struct Budget(usize);
 /// The index of keys by their parts.
 pub const INDEX: Budget = Budget(4);
 
-/// Writes that the database does not have yet. Their batches take several times as much.
+/// Writes that the database does not have yet. A record has its value twice: as the change, and
+/// as the entry that reads get.
 pub const PENDING_WRITES: Budget = Budget(16);
 
 /// Each queue of changes or messages, and the table of tracked keys.
@@ -63,6 +69,17 @@ impl Budget {
             limit => limit.div_ceil(self.0).min(most),
         }
     }
+
+    /// The budget of a buffer that gives way to clients' keys.
+    pub fn reduced(self) -> Budget {
+        Budget(self.0 * GIVING_WAY)
+    }
+}
+
+/// The bytes, in an allocation of about their size. A vector that has grown may take twice as much,
+/// and the allocator does not move a block that shrinks by less than half.
+pub fn exact(bytes: Vec<u8>) -> Bytes {
+    if bytes.capacity() > bytes.len() + bytes.len() / 16 { Bytes::copy_from_slice(&bytes) } else { bytes.into() }
 }
 
 /// Frees the memory of a map that a burst has left nearly empty.

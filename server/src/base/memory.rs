@@ -5,6 +5,9 @@
 //! when they reach [`SLACK`]. So most allocations touch no cache line that threads share, and the
 //! total is off by at most [`SLACK`] per thread.
 
+#[cfg(test)]
+pub mod weighing;
+
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ffi::c_void;

@@ -1,5 +1,6 @@
 //! Background work that keeps memory small: expiry, eviction, compaction and freeing.
 
+mod buffers;
 pub mod compaction;
 pub mod eviction;
 pub mod expiry;
@@ -12,6 +13,8 @@ mod starvation;
 
 use std::sync::Arc;
 
+use forebay_store::UnixMillis;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::cache::Cache;
@@ -28,6 +31,7 @@ pub struct Upkeep {
     cache: Arc<Cache>,
     pub compactions: compaction::Compactions,
     evictions: eviction::Evictions,
+    buffers_cut_at: Mutex<UnixMillis>,
     /// Notified when an entry will expire soon.
     expiry_due: Notify,
 }
@@ -40,7 +44,7 @@ impl Upkeep {
         tracking: Arc<Tracking>,
         cache: Arc<Cache>,
     ) -> Upkeep {
-        let (compactions, evictions, expiry_due) = Default::default();
-        Upkeep { core, clients, pubsub, tracking, cache, compactions, evictions, expiry_due }
+        let (compactions, evictions, buffers_cut_at, expiry_due) = Default::default();
+        Upkeep { core, clients, pubsub, tracking, cache, compactions, evictions, buffers_cut_at, expiry_due }
     }
 }

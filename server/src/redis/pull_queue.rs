@@ -13,6 +13,9 @@ use tokio::sync::Notify;
 /// An answer takes no further item once it has this many bytes.
 pub(super) const ANSWER_BYTES: usize = 256 << 10;
 
+/// The bytes of an item on the heap besides its content: the count of references, and rounding.
+const HEAP_OVERHEAD: usize = 40;
+
 pub(super) struct PullQueue<T> {
     state: Mutex<State<T>>,
     filled: Notify,
@@ -36,7 +39,7 @@ impl<T: Clone> PullQueue<T> {
     pub(super) fn push(&self, item: T, bytes: usize, has_room: impl FnOnce(usize, usize) -> bool) -> bool {
         let state = &mut *self.state.lock();
         state.pushed += 1;
-        state.items.take_if(|items| !has_room(items.len(), state.bytes));
+        state.items.take_if(|items| !has_room(items.len(), Self::held(items.len(), state.bytes)));
         if let Some(items) = &mut state.items {
             items.push_back((item, bytes));
             state.bytes += bytes;
@@ -76,6 +79,7 @@ impl<T: Clone> PullQueue<T> {
 
     pub(super) fn end(&self) {
         self.state.lock().items = None;
+        self.filled.notify_waiters();
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -93,7 +97,19 @@ impl<T: Clone> PullQueue<T> {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.state.lock().bytes
+        let state = self.state.lock();
+        state.items.as_ref().map_or(0, |items| Self::held(items.len(), state.bytes))
+    }
+
+    /// True if the queue takes more than `most` bytes. A single item may have any size.
+    pub(super) fn exceeds(&self, most: usize) -> bool {
+        let state = self.state.lock();
+        state.items.as_ref().is_some_and(|items| items.len() > 1 && Self::held(items.len(), state.bytes) > most)
+    }
+
+    /// The memory of `count` items with this content. The deque may be half empty.
+    fn held(count: usize, content: usize) -> usize {
+        count * (2 * size_of::<(T, usize)>() + HEAP_OVERHEAD) + content
     }
 }
 

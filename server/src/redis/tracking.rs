@@ -97,7 +97,7 @@ use table::TrackingTable;
 
 pub use answer::clear_up;
 pub use drain::drain;
-pub use notify::{begin, end, flushed, moved, remember, remember_elsewhere, shrink_table, watch};
+pub use notify::{begin, end, flushed, give_way, moved, remember, remember_elsewhere, shrink_table, watch};
 pub use terms::{Mode, Terms, Tracks};
 
 /// A reader of a key: a connection of this node, or another node on behalf of its connections.

@@ -29,7 +29,8 @@ const PRESSED: usize = 8 * 1024 * 1024;
 /// Small records are collected in a frame, the content of one message, until it has this many
 /// bytes. The sender takes a smaller frame if no other is ready. Workers send and apply only
 /// smaller frames ([`inline`]), because full ones come from a backlog or a large value.
-pub(super) const FRAME: usize = 64 * 1024;
+/// With its last record, a frame usually fits into a block of 64 KiB.
+pub(super) const FRAME: usize = 60 * 1024;
 
 /// Records of at least this many bytes are stored once, and shared by the outboxes of all peers.
 /// Smaller records are copied into each outbox.
@@ -109,7 +110,7 @@ impl<'r> Shared<'r> {
     /// As [`Self::new`], for records that begin with these parts.
     pub(super) fn with_parts(mut parts: Vec<Bytes>, bytes: &'r mut Vec<u8>, records: u64) -> Self {
         if bytes.len() >= SHARED_FROM {
-            parts.push(Bytes::from(std::mem::take(bytes)));
+            parts.push(budget::exact(std::mem::take(bytes)));
         }
         Shared { has_gap: false, records, parts, bytes }
     }
@@ -142,14 +143,26 @@ impl Outbox {
         // Otherwise, an entry that is larger than the limit could not be sent while other entries
         // are written.
         if state.queued > LEAST_LIMIT && state.queued - state.largest() > limit() {
-            self.drop_records(&mut state);
-            state.is_cut = true;
-            self.wake();
+            self.cut(&mut state);
             return None;
         }
         state.add(record);
         self.wake_sender(&mut state);
         Some(state.pushed)
+    }
+
+    /// Drops the records if they exceed the reduced budget.
+    pub(super) fn give_way(&self) {
+        let mut state = self.state.lock();
+        if state.queued - state.largest() > budget::QUEUE.reduced().up_to(LIMIT).max(LEAST_LIMIT) {
+            self.cut(&mut state);
+        }
+    }
+
+    fn cut(&self, state: &mut State) {
+        self.drop_records(state);
+        state.is_cut = true;
+        self.wake();
     }
 
     /// Wakes the sender if it waits. A worker runs it at the end of its round, or for a peer with
@@ -297,7 +310,9 @@ impl State {
         }
         self.open.extend_from_slice(record.bytes);
         if self.open.len() >= FRAME {
-            self.close();
+            // The frame is part of a backlog. If it were split off, it would hold the whole buffer.
+            self.closed.push_back(Bytes::copy_from_slice(&self.open));
+            self.open.clear();
         }
     }
 
@@ -342,6 +357,7 @@ fn limit() -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::memory::weighing::{ITEM_SIZES, assert_counts_real_bytes};
 
     fn push(outbox: &Outbox, generation: u64, bytes: &[u8]) -> Option<u64> {
         let mut bytes = bytes.to_vec();
@@ -363,6 +379,20 @@ mod tests {
         assert_eq!(outbox.queued(), sent.len());
         assert!(drain(&outbox) == sent);
         assert_eq!((outbox.queued(), outbox.take()), (0, None));
+    }
+
+    #[test]
+    fn records_count_their_real_bytes() {
+        for size in ITEM_SIZES {
+            let outbox = Outbox::new();
+            assert_counts_real_bytes(size, |item| {
+                // The field behind the value doubles the vector's capacity.
+                let mut record = item.to_vec();
+                record.push(0);
+                outbox.push(0, &Shared::new(&mut record, 1));
+                outbox.queued()
+            });
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ use forebay_origin::{Loaded, Snapshot, TargetId, Xid};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+use crate::base::budget;
 use crate::base::guards::{Guard, Guards};
 use aged::Aged;
 
@@ -298,6 +299,14 @@ impl Memory {
             section.changed.shrink();
             section.loaded.shrink();
             section.own.shrink();
+        }
+    }
+
+    /// Reduces the budget until the next [`Self::tidy`].
+    pub fn give_way(&self, maxmemory: u64, now: Instant) {
+        let reduced = maxmemory / budget::GIVING_WAY as u64;
+        if self.bytes() as u64 > reduced / SHARE {
+            self.tidy(reduced, now);
         }
     }
 

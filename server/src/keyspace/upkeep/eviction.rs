@@ -24,7 +24,7 @@ use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::Upkeep;
+use super::{Upkeep, buffers};
 use crate::base::events::Classes;
 use crate::base::log_limit::LogLimit;
 use crate::base::{budget, memory, stall};
@@ -135,6 +135,9 @@ pub fn mark(upkeep: &Upkeep, budget: u64, now: UnixMillis) -> u64 {
 /// Evicts up to `entries` entries, to make room on this node.
 pub fn step(upkeep: &Upkeep, now: UnixMillis, entries: usize) -> EvictStep {
     let scope = scope(upkeep);
+    if buffers_make_room(upkeep, scope, now) {
+        return EvictStep::default();
+    }
     let has_own = shares(upkeep, now).is_none_or(|shares| shares.has_own || shares.peers.is_empty());
     let serves = |slot| upkeep.core.roles.get(slot).serves();
     let own = if has_own { evict_from(upkeep, serves, scope, now, entries) } else { EvictStep::default() };
@@ -151,7 +154,7 @@ pub fn step(upkeep: &Upkeep, now: UnixMillis, entries: usize) -> EvictStep {
 pub fn shortage(upkeep: &Upkeep, owner: NodeNumber) -> Option<Shortage> {
     let excess = used(upkeep).checked_sub(upkeep.core.settings.memory_budget()?)?;
     let now = upkeep.core.clock.unix_millis();
-    if upkeep.core.is_upkeep_paused(now) {
+    if upkeep.core.is_upkeep_paused(now) || buffers_make_room(upkeep, scope(upkeep), now) {
         return None;
     }
     // The changes of other owners fill this node's memory even if it has no clients.
@@ -176,6 +179,15 @@ pub fn relieve(upkeep: &Upkeep, peer: NodeNumber, shortage: Shortage) {
         entries += step.evicted;
         bytes += step.bytes as u64;
     }
+}
+
+/// Cuts the node's own buffers down, unless loaded entries can go first. True if there is room then.
+fn buffers_make_room(upkeep: &Upkeep, scope: EvictionScope, now: UnixMillis) -> bool {
+    if scope != EvictionScope::All && upkeep.core.store.has_loaded_entries() {
+        return false;
+    }
+    buffers::give_way(upkeep, now);
+    upkeep.core.settings.memory_budget().is_none_or(|budget| used(upkeep) <= budget)
 }
 
 fn scope(upkeep: &Upkeep) -> EvictionScope {

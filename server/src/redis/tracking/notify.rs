@@ -11,6 +11,7 @@ use forebay_store::{Key, KeyWatcher};
 use super::table::Readers;
 use super::terms::Terms;
 use super::{ReaderId, Tracking, WRITER, Writer};
+use crate::base::budget::{self, Budget};
 use crate::base::events::Classes;
 use crate::redis::clients::Client;
 use crate::redis::mailbox::Push;
@@ -160,8 +161,18 @@ fn enter(tracking: &Tracking, slot: u16, key: &[u8], reader: ReaderId) {
 /// Removes keys from the table while it has more than `tracking-table-max-keys`, or exceeds its budget.
 /// Their readers get invalidations.
 pub fn shrink_table(tracking: &Tracking) {
+    shrink_table_to(tracking, budget::QUEUE);
+}
+
+/// Cuts the table and the queues of other processes down to their reduced budgets.
+pub fn give_way(tracking: &Tracking) {
+    shrink_table_to(tracking, budget::QUEUE.reduced());
+    tracking.subscribers.give_way();
+}
+
+fn shrink_table_to(tracking: &Tracking, budget: Budget) {
     let limit = tracking.core.settings.tracking_table_max_keys.load(Relaxed);
-    while let Some((key, readers)) = tracking.table.take_surplus(limit) {
+    while let Some((key, readers)) = tracking.table.take_surplus(limit, budget) {
         readers.into_iter().for_each(|reader| invalidate(tracking, reader, &key, None));
     }
 }

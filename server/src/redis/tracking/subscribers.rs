@@ -30,7 +30,7 @@ const SILENCE: Duration = Duration::from_secs(10);
 /// counts twice until its old token ends.
 const MAX_SUBSCRIBERS: usize = 1024;
 
-/// The limits of one node's queue: the number of changes, and the bytes of their keys.
+/// The limits of one node's queue: the number of changes, and their bytes.
 const MAX_QUEUED: usize = 64 * 1024;
 const MAX_QUEUED_BYTES: usize = 16 << 20;
 
@@ -87,7 +87,15 @@ impl Subscribers {
         }
     }
 
-    /// The bytes of the keys that wait for other processes.
+    /// Ends the tokens whose queues exceed the reduced budget.
+    pub(crate) fn give_way(&self) {
+        let most = budget::QUEUE.reduced().up_to(MAX_QUEUED_BYTES);
+        for one in self.all.read().values().filter(|one| one.queue.exceeds(most)) {
+            one.queue.end();
+        }
+    }
+
+    /// The bytes of the changes that wait for other processes.
     pub(crate) fn queued_bytes(&self) -> usize {
         self.all.read().values().map(|one| one.queue.bytes()).sum()
     }
@@ -178,6 +186,7 @@ fn key_bytes(what: &ChangedKeys) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::memory::weighing::{ITEM_SIZES, assert_counts_real_bytes};
     use crate::redis::pull_queue::ANSWER_BYTES;
 
     fn sent(subscribers: &Subscribers, token: u64) -> Vec<ChangedKeys> {
@@ -200,6 +209,18 @@ mod tests {
         assert_eq!(sent(&subscribers, token), all);
         assert_eq!(sent(&subscribers, token), []);
         assert!(subscribers.set_prefixes(token, Vec::new()) && !subscribers.have_prefixes());
+    }
+
+    #[test]
+    fn queued_changes_count_their_real_bytes() {
+        for size in ITEM_SIZES {
+            let subscribers = Subscribers::default();
+            let token = subscribers.begin(Vec::new(), Instant::now()).expect("room");
+            assert_counts_real_bytes(size, |key| {
+                subscribers.notify(token >> RANDOM_BITS, &Bytes::copy_from_slice(key), None);
+                subscribers.queued_bytes()
+            });
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::ReaderId;
-use crate::base::budget;
+use crate::base::budget::{self, Budget};
 
 /// The number of slots that share one lock.
 const SLOTS_OF_PART: u16 = 64;
@@ -98,10 +98,10 @@ impl TrackingTable {
         taken
     }
 
-    /// Removes and returns one key if the table has more than `limit` keys, or exceeds its budget. A `limit`
+    /// Removes and returns one key if the table has more than `limit` keys, or exceeds the budget. A `limit`
     /// of 0 allows any number.
-    pub(crate) fn take_surplus(&self, limit: usize) -> Option<(Bytes, Readers)> {
-        if (limit == 0 || self.keys() <= limit) && self.bytes() <= budget::QUEUE.up_to(usize::MAX) {
+    pub(crate) fn take_surplus(&self, limit: usize, budget: Budget) -> Option<(Bytes, Readers)> {
+        if (limit == 0 || self.keys() <= limit) && self.bytes() <= budget.up_to(usize::MAX) {
             return None;
         }
         for _ in 0..self.parts.len() {
@@ -145,6 +145,7 @@ impl TrackingTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::memory::weighing::{ITEM_SIZES, assert_counts_real_bytes};
 
     fn enter(table: &TrackingTable, key: &str, reader: u64) {
         table.enter(forebay_cluster::slot_of(key.as_bytes()), key.as_bytes(), ReaderId(reader));
@@ -182,13 +183,24 @@ mod tests {
     }
 
     #[test]
+    fn keys_count_their_real_bytes() {
+        for size in ITEM_SIZES {
+            let (table, mut numbers) = (TrackingTable::default(), 0..);
+            assert_counts_real_bytes(size, |name| {
+                enter(&table, &format!("{}{}", numbers.next().unwrap(), name.escape_ascii()), 1);
+                table.bytes()
+            });
+        }
+    }
+
+    #[test]
     fn surplus_keys_are_taken_until_the_limit_is_met() {
         let table = TrackingTable::default();
         for number in 0..100 {
             enter(&table, &number.to_string(), 1);
-            assert!(table.take_surplus(0).is_none(), "0 means no limit");
+            assert!(table.take_surplus(0, budget::QUEUE).is_none(), "0 means no limit");
         }
-        let surplus = std::iter::from_fn(|| table.take_surplus(30)).count();
+        let surplus = std::iter::from_fn(|| table.take_surplus(30, budget::QUEUE)).count();
         assert_eq!((surplus, table.keys(), table.items()), (70, 30, 30));
     }
 }

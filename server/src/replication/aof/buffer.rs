@@ -342,6 +342,7 @@ fn slowing_from(limit: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::memory::weighing::{ITEM_SIZES, assert_counts_real_bytes};
 
     fn running() -> Buffer {
         let mut buffer = Buffer::new();
@@ -359,6 +360,17 @@ mod tests {
         let Taken { frames, commits_through } = buffer.take();
         buffer.note_written(frames.iter().map(Frame::len).sum(), 0, commits_through);
         frames.iter().map(|frame| frame.commits).collect()
+    }
+
+    #[test]
+    fn records_count_their_real_bytes() {
+        for size in ITEM_SIZES {
+            let mut buffer = running();
+            assert_counts_real_bytes(size, |item| {
+                buffer.append(&mut item.to_vec(), None, true);
+                buffer.status().queued
+            });
+        }
     }
 
     #[test]

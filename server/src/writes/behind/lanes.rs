@@ -18,12 +18,15 @@ use futures_util::stream::FuturesUnordered;
 use tracing::warn;
 
 use super::flush::{former_owner_has_ended_by, pause, round};
-use super::schedule::{Due, Setbacks};
+use super::schedule::{Due, Schedule, Setbacks};
 use crate::core::requests::OwnRequests;
 use crate::writes::Writes;
 
 /// The most keys that are written together.
 const MAX_TOGETHER: usize = 2000;
+
+/// A round takes no further key once it has this many bytes, because it copies its values.
+const MAX_BYTES_TOGETHER: u64 = 4 << 20;
 
 /// Pause between two rounds of a lane, so that more keys are written together.
 const BETWEEN: Duration = Duration::from_millis(200);
@@ -52,6 +55,8 @@ struct Lane {
     due: VecDeque<Due>,
     /// The earliest start of the next round. `None` during a round.
     ready_at: Option<Instant>,
+    /// True if the last round has reached its limit of bytes.
+    was_full: bool,
     /// Rounds in a row that have failed.
     failures: u32,
 }
@@ -90,7 +95,7 @@ async fn flush(writes: Arc<Writes>) -> Infallible {
         }
         lanes.retain(|_, lane| !lane.due.is_empty() || !lane.is_ready(now));
         for (&id, lane) in lanes.iter_mut().filter(|(_, lane)| lane.is_ready(now)) {
-            let keys = lane.begin_round();
+            let keys = lane.begin_round(&behind.schedule.lock());
             rounds.push(async move { (id, supervised_round(writes, id, keys).await) });
         }
         let next =
@@ -158,7 +163,7 @@ impl LaneId {
 
 impl Lane {
     fn new(now: Instant) -> Lane {
-        Lane { due: VecDeque::new(), ready_at: Some(now), failures: 0 }
+        Lane { due: VecDeque::new(), ready_at: Some(now), was_full: false, failures: 0 }
     }
 
     fn is_ready(&self, now: Instant) -> bool {
@@ -166,20 +171,24 @@ impl Lane {
     }
 
     /// Takes the first keys that may share a batch.
-    fn begin_round(&mut self) -> Vec<Due> {
+    fn begin_round(&mut self, schedule: &Schedule) -> Vec<Due> {
         self.ready_at = None;
-        let mut most = MAX_TOGETHER;
+        let (mut most, mut bytes) = (MAX_TOGETHER, 0);
         let fitting = self.due.iter().zip(1..).take_while(|(due, keys)| {
             most = most.min(due.setbacks.batch);
-            *keys <= most
+            let fits = *keys <= most && bytes < MAX_BYTES_TOGETHER;
+            bytes += if fits { schedule.bytes_of(&due.key) } else { 0 };
+            fits
         });
-        self.due.drain(..fitting.count()).collect()
+        let keys = fitting.count();
+        self.was_full = bytes >= MAX_BYTES_TOGETHER;
+        self.due.drain(..keys).collect()
     }
 
     fn end_round(&mut self, has_worked: bool, is_urgent: bool) {
         self.failures = if has_worked { 0 } else { self.failures.saturating_add(1) };
         let pause = match self.failures {
-            0 if is_urgent || self.due.len() >= MAX_TOGETHER => Duration::ZERO,
+            0 if is_urgent || self.was_full || self.due.len() >= MAX_TOGETHER => Duration::ZERO,
             0 => BETWEEN,
             failures => pause(failures),
         };

@@ -106,6 +106,11 @@ impl Schedule {
         self.bytes
     }
 
+    /// The bytes of a pending key.
+    pub(super) fn bytes_of(&self, key: &[u8]) -> u64 {
+        self.by_key.get(key).map_or(0, |planned| planned.bytes)
+    }
+
     /// The time that the oldest pending key has waited.
     pub(super) fn oldest(&self) -> Duration {
         self.by_key.values().map(|planned| planned.since.elapsed()).max().unwrap_or_default()

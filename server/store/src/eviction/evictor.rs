@@ -62,6 +62,11 @@ impl Store {
         }
     }
 
+    /// True if an entry in [`EvictionScope::Loaded`] is left.
+    pub fn has_loaded_entries(&self) -> bool {
+        self.cells().iter().any(|cell| cell.evictable(EvictionScope::Loaded) > 0)
+    }
+
     /// Evicts up to `budget` entries from the whole scope of the current policy. Call it again as
     /// long as memory is short. `random` must return 64 random bits.
     pub fn evict_step(&self, now: UnixMillis, budget: usize, random: &mut impl FnMut() -> u64) -> EvictStep {

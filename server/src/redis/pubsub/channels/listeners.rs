@@ -69,6 +69,14 @@ impl Channels {
         self.registry.read().listeners.iter().map(|listener| listener.queue.bytes()).sum()
     }
 
+    /// Ends the listeners whose queues exceed the reduced budget.
+    pub fn give_way(&self) {
+        let most = budget::QUEUE.reduced().up_to(MAX_QUEUED).max(BACKLOG_BYTES);
+        for listener in self.registry.read().listeners.iter().filter(|listener| listener.queue.exceeds(most)) {
+            listener.end();
+        }
+    }
+
     /// Adds a listener. `None` if there are too many.
     pub fn add_listener(&self, now: Instant) -> Option<Arc<RemoteListener>> {
         let (version, confirmed, is_away) = Default::default();

@@ -6,6 +6,7 @@ use super::ChannelKind::{Pattern, Plain, Sharded};
 use super::listeners::{BACKLOG_TIME, MAX_QUEUED, SILENCE};
 use super::wire::InterestUpdate;
 use super::*;
+use crate::base::memory::weighing::{ITEM_SIZES, assert_counts_real_bytes};
 
 /// A node that publishes, and another process whose client has subscribed to `news`.
 struct Pair {
@@ -52,6 +53,18 @@ fn message_is_queued_once_and_only_for_a_listener_with_subscribers() {
     assert_eq!(pair.fetch(0).unwrap(), "ac");
     assert!(!pair.client.is_subscribed() && pair.listening.local_names(Plain) == 0);
     assert!(pair.publishing.registry.read().audiences.iter().all(HashMap::is_empty));
+}
+
+#[test]
+fn queued_messages_count_their_real_bytes() {
+    for size in ITEM_SIZES {
+        let pair = Pair::new();
+        pair.update(false);
+        assert_counts_real_bytes(size, |payload| {
+            pair.publishing.publish(Plain, b"news", payload);
+            pair.publishing.queued_bytes()
+        });
+    }
 }
 
 #[test]
