@@ -36,7 +36,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use crossbeam_utils::atomic::AtomicCell;
 use forebay_cluster::state::SlotSet;
 use forebay_journal::segments::{self, SegmentWriter};
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 use tracing::{error, info};
 
@@ -57,8 +57,11 @@ pub struct AppendOnlyLog {
     /// Held while the disk is used. It is locked before `buffer`.
     files: Mutex<SegmentWriter>,
     has_work: Notify,
-    /// Notified when the disk has more, or the log needs a snapshot.
+    /// Notified when the requests that the next sync expects have come.
+    has_gathered: Condvar,
+    /// Notified when the disk has more.
     has_changed: Notify,
+    needs_snapshot: Notify,
     /// Copies of facts in `buffer`, which each write needs.
     is_behind: AtomicBool,
     is_failing: AtomicBool,
@@ -98,7 +101,7 @@ impl AppendOnlyLog {
     /// A log without a snapshot, which takes no records yet.
     pub fn new(directory: PathBuf, is_on: bool, settings: Arc<LogSettings>, kind_of: KindOfKey) -> AppendOnlyLog {
         let (buffer, files) = (Buffer::new().into(), SegmentWriter::new(&directory, None).into());
-        let (has_work, has_changed, is_behind, is_failing) = Default::default();
+        let (has_work, has_gathered, has_changed, needs_snapshot, is_behind, is_failing) = Default::default();
         AppendOnlyLog {
             is_on,
             directory,
@@ -107,7 +110,9 @@ impl AppendOnlyLog {
             buffer,
             files,
             has_work,
+            has_gathered,
             has_changed,
+            needs_snapshot,
             is_behind,
             is_failing,
         }
@@ -178,12 +183,14 @@ impl AppendOnlyLog {
 
     /// Waits until the log lacks changes, or has outgrown its snapshot.
     pub async fn rewrite_due(&self) {
-        let is_too_long = |status: LogStatus| {
-            let percentage = self.settings.rewrite_percentage.load(Relaxed);
-            let limit = (status.base_size / 100).saturating_mul(percentage);
-            percentage > 0 && status.size > limit.max(self.settings.rewrite_min_size.load(Relaxed))
-        };
-        self.wait_until(|buffer| buffer.lacks_changes() || is_too_long(buffer.status())).await;
+        self.wait_until(&self.needs_snapshot, |buffer| self.is_rewrite_due(buffer)).await;
+    }
+
+    fn is_rewrite_due(&self, buffer: &Buffer) -> bool {
+        let (status, percentage) = (buffer.status(), self.settings.rewrite_percentage.load(Relaxed));
+        let limit = (status.base_size / 100).saturating_mul(percentage);
+        let is_too_long = percentage > 0 && status.size > limit.max(self.settings.rewrite_min_size.load(Relaxed));
+        buffer.lacks_changes() || is_too_long
     }
 
     /// True if the reply to a write must wait for the disk. With `everysec`, that slows the writers of a
@@ -210,8 +217,14 @@ impl AppendOnlyLog {
 
     /// Asks the writer to sync the ticket's changes now.
     pub fn request_sync(&self, ticket: LogTicket) {
-        if self.buffer.lock().request_sync(ticket) {
+        let mut buffer = self.buffer.lock();
+        let (is_new, expects_more) = (buffer.request_sync(ticket), buffer.expects_requests());
+        drop(buffer);
+        if is_new {
             self.has_work.notify_one();
+        }
+        if is_new && !expects_more {
+            self.has_gathered.notify_one();
         }
     }
 
@@ -222,16 +235,16 @@ impl AppendOnlyLog {
     /// Waits until the ticket's changes are on disk. The caller sets a time limit.
     pub async fn durable(&self, ticket: LogTicket) {
         self.request_sync(ticket);
-        self.wait_until(|buffer| buffer.is_durable(ticket)).await;
+        self.wait_until(&self.has_changed, |buffer| buffer.is_durable(ticket)).await;
     }
 
     pub fn status(&self) -> LogStatus {
         self.buffer.lock().status()
     }
 
-    async fn wait_until(&self, holds: impl Fn(&Buffer) -> bool) {
+    async fn wait_until(&self, change: &Notify, holds: impl Fn(&Buffer) -> bool) {
         loop {
-            let changed = pin!(self.has_changed.notified());
+            let changed = pin!(change.notified());
             if holds(&self.buffer.lock()) {
                 return;
             }
@@ -245,8 +258,12 @@ impl AppendOnlyLog {
         let result = change(&mut buffer);
         self.is_behind.store(buffer.is_behind(), Relaxed);
         self.is_failing.store(buffer.error.is_some(), Relaxed);
+        let is_rewrite_due = self.is_rewrite_due(&buffer);
         drop(buffer);
         self.has_changed.notify_waiters();
+        if is_rewrite_due {
+            self.needs_snapshot.notify_waiters();
+        }
         self.has_work.notify_one();
         result
     }

@@ -10,6 +10,9 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{COMMIT_POINT, FILE, FORMAT, GAP, HEAD, LogOffset, follows, path_of, remove, seed};
 
+/// A frame of up to this many bytes is copied, so that it takes one system call.
+const JOINED_BYTES: u64 = 16 << 10;
+
 /// After an error, the next frame must begin a segment after a gap.
 pub struct SegmentWriter {
     directory: PathBuf,
@@ -105,7 +108,9 @@ impl SegmentWriter {
         let mut checksum = Xxh3::with_seed(seed(at, first));
         parts.iter().for_each(|part| checksum.update(part));
         let (head, mut end) = ([first, checksum.digest()].map(u64::to_le_bytes), at.length);
-        for part in [head.as_flattened()].into_iter().chain(parts.iter().copied()) {
+        let pieces = [&[head.as_flattened()], parts].concat();
+        let joined = (length <= JOINED_BYTES).then(|| pieces.concat());
+        for part in joined.as_deref().as_ref().map_or(&pieces[..], std::slice::from_ref) {
             file.write_all_at(part, end)?;
             end += part.len() as u64;
         }

@@ -311,8 +311,18 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
         if !requests.are_few(joint_prefetch::MAX_REQUESTS) || input.len() > READ_BYTES {
             return false;
         }
-        let keys = requests.remaining(input).filter_map(|args| args.get(1));
-        keys.map(|key| joint_prefetch::announce(self.engine.key(self.session.db, key))).count() > 0
+        let logging = self.engine.node().member().map(|member| &member.replication).filter(|it| it.aof().is_some());
+        let mut has_keys = false;
+        for args in requests.remaining(input) {
+            let Some(key) = args.get(1).map(|name| self.engine.key(self.session.db, name)) else { continue };
+            // A request with further arguments is often a write.
+            if let Some(replication) = logging.filter(|_| args.len() > 2) {
+                replication.prefetch_logs(std::iter::once(&key));
+            }
+            joint_prefetch::announce(key);
+            has_keys = true;
+        }
+        has_keys
     }
 
     /// Runs decoded requests until one has to wait.

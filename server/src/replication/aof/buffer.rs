@@ -28,6 +28,11 @@ pub(super) struct Buffer {
     appended: u64,
     /// A request waits for the appends up to this one.
     requested: u64,
+    /// The number of requests that wait for the next sync, and of those that the last one has taken.
+    waiting: usize,
+    taken: usize,
+    /// The number of requests that will wait if the clients of the last sync write again.
+    expected: usize,
     /// The writer has synced all appends up to this one that it could write.
     synced: u64,
     /// The snapshot on disk has all changes up to this append.
@@ -102,6 +107,9 @@ impl Buffer {
             queued: 0,
             appended: 0,
             requested: 0,
+            waiting: 0,
+            taken: 0,
+            expected: 0,
             synced: 0,
             saved: 0,
             gap: 0,
@@ -227,6 +235,7 @@ impl Buffer {
     pub(super) fn take(&mut self) -> Taken {
         let commits = self.may_commit();
         self.seal();
+        self.taken = std::mem::take(&mut self.waiting);
         Taken { frames: std::mem::take(&mut self.sealed), commits_through: commits.then_some(self.appended) }
     }
 
@@ -234,6 +243,7 @@ impl Buffer {
     pub(super) fn note_written(&mut self, bytes: usize, written: u64, synced_through: Option<u64>) {
         self.queued -= bytes;
         self.size += written;
+        self.expected = self.waiting + self.taken;
         self.synced = self.synced.max(synced_through.unwrap_or_default());
     }
 
@@ -245,7 +255,13 @@ impl Buffer {
     pub(super) fn request_sync(&mut self, ticket: LogTicket) -> bool {
         let is_new = ticket.appended > self.requested;
         self.requested = self.requested.max(ticket.appended);
+        self.waiting += usize::from(is_new);
         is_new
+    }
+
+    /// True if more requests are likely to come soon, and to share the next sync.
+    pub(super) fn expects_requests(&self) -> bool {
+        self.waiting < self.expected
     }
 
     pub(super) fn is_durable(&self, ticket: LogTicket) -> bool {
@@ -287,7 +303,9 @@ impl Buffer {
     fn seal(&mut self) {
         let commits = self.may_commit();
         if let Some(open) = self.open.as_mut().filter(|frame| !frame.is_empty()) {
-            let frame = std::mem::replace(open, Frame::new(open.segment, open.follows_gap));
+            // The next frame is probably as long as this one.
+            let tail = Vec::with_capacity(open.tail.len().min(WRITE_BYTES));
+            let frame = std::mem::replace(open, Frame { tail, ..Frame::new(open.segment, open.follows_gap) });
             self.sealed.push_back(Frame { commits, ..frame });
         }
     }
@@ -381,6 +399,21 @@ mod tests {
         sync(&mut buffer);
         let second = append(&mut buffer, 10, true);
         assert!(buffer.is_durable(first) && !buffer.is_durable(second));
+    }
+
+    #[test]
+    fn the_next_sync_expects_the_clients_of_the_last_one_and_those_that_have_waited() {
+        let mut buffer = running();
+        let request = |buffer: &mut Buffer| {
+            let ticket = append(buffer, 10, true);
+            buffer.request_sync(ticket);
+            buffer.expects_requests()
+        };
+        assert_eq!([request(&mut buffer), request(&mut buffer)], [false, false]);
+        let Taken { commits_through, .. } = buffer.take();
+        request(&mut buffer);
+        buffer.note_written(20, 0, commits_through);
+        assert_eq!([request(&mut buffer), request(&mut buffer)], [true, false]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The task that writes the buffer to the disk, and syncs it. All writes that arrive during one sync
-//! share the next one.
+//! share the next one. That sync also waits a moment for the clients that the last one has released.
+//! Otherwise the clients would form two groups, and each write would wait for two syncs.
 
 use std::convert::Infallible;
 use std::io;
@@ -24,6 +25,11 @@ const SYNC_AGE: Duration = Duration::from_secs(1);
 const LATE_AGE: Duration = Duration::from_millis(1800);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A sync waits for further requests for one part in this many of the last sync's duration, but no
+/// longer than [`LONGEST_GATHERING`].
+const GATHERING_SHARE: u32 = 4;
+const LONGEST_GATHERING: Duration = Duration::from_millis(2);
+
 /// The least time between two warnings about a slow disk.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -35,7 +41,7 @@ impl AppendOnlyLog {
             let syncs = self.work_due(written_at).await;
             // The write may also take appends that come after this line.
             let (oldest, log) = (self.buffer.lock().unsynced_since.or(Some(Instant::now())), Arc::clone(&self));
-            let mut writing = pin!(forebay_platform::spawn_blocking(move || log.write(syncs)));
+            let mut writing = pin!(forebay_platform::spawn_blocking(move || log.write_while_awaited(syncs)));
             while tokio::time::timeout(CHECK_INTERVAL, &mut writing).await.is_err() {
                 if self.check_age(oldest) && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
                     warned_at = Some(Instant::now());
@@ -46,6 +52,22 @@ impl AppendOnlyLog {
             }
             written_at = Instant::now();
             self.check_age(None);
+        }
+    }
+
+    /// Writes the buffer, and syncs again while requests wait. That saves each sync two changes of thread.
+    /// Blocks for about [`CHECK_INTERVAL`] at most, or for one sync.
+    fn write_while_awaited(&self, syncs: bool) {
+        let began = Instant::now();
+        let mut written_from = began;
+        while self.write(syncs) && syncs && !forebay_platform::is_simulated() {
+            let limit = (written_from.elapsed() / GATHERING_SHARE).min(LONGEST_GATHERING);
+            let mut buffer = self.buffer.lock();
+            self.has_gathered.wait_while_for(&mut buffer, |buffer| buffer.expects_requests(), limit);
+            written_from = Instant::now();
+            if !buffer.is_sync_awaited() || written_from - began >= CHECK_INTERVAL {
+                return;
+            }
         }
     }
 
