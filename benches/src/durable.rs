@@ -34,6 +34,9 @@ pub(crate) struct Options {
     /// The milliseconds that are added to each sync.
     #[arg(long, value_delimiter = ',', default_value = "0,5")]
     delays: Vec<u64>,
+    /// Forebay's worker threads. By default it has one for each core, and Valkey has one.
+    #[arg(long, value_parser = count::<usize>())]
+    threads: Option<usize>,
     /// Rounds of each case.
     #[arg(long, default_value_t = 3, value_parser = count::<usize>())]
     rounds: usize,
@@ -113,7 +116,7 @@ fn compare_writes(part: Part, products: [Product<'_>; 2], options: &Options) -> 
     let (progress, mut rows) = (Progress::new(options.nodes.len() * options.delays.len()), Vec::new());
     for (shape, delay) in options.nodes.iter().flat_map(|shape| options.delays.iter().map(move |it| (*shape, *it))) {
         progress.step(format!("{part:?}: {}, {delay} ms more for a sync", shape.name()))?;
-        let setup = Setup { shape, fsync: Some(fsync), delay: Duration::from_millis(delay) };
+        let setup = Setup { shape, fsync: Some(fsync), delay: Duration::from_millis(delay), threads: options.threads };
         let all = [Servers::start(products[0], setup, keys)?, Servers::start(products[1], setup, keys)?];
         let (tapes, mut rounds) = (all.each_ref().map(|it| sets(keys, it.wait())), [Vec::new(), Vec::new()]);
         for _ in 0..options.rounds {
@@ -166,7 +169,8 @@ fn compare_reads(forebay: &Path, options: &Options) -> Result<(), Failure> {
     let (gets, sets) = (Tape::getting(&Vec::from_iter(0..KEYS), KEYS), sets(KEYS, &[]));
     for &shape in &options.nodes {
         progress.step(format!("Reads: {}", shape.name()))?;
-        let start = |fsync| Servers::start(Product::Forebay(forebay), Setup { shape, fsync, delay: SLOW_SYNC }, KEYS);
+        let setup = |fsync| Setup { shape, fsync, delay: SLOW_SYNC, threads: options.threads };
+        let start = |fsync| Servers::start(Product::Forebay(forebay), setup(fsync), KEYS);
         let (logging, plain) = (start(Some("always"))?, start(None)?);
         let mut cases = [(&logging, Some(&sets)), (&plain, Some(&sets)), (&plain, None)].map(|case| (case, Vec::new()));
         for _ in 0..options.rounds {

@@ -40,6 +40,8 @@ pub(super) struct Setup {
     pub(super) fsync: Option<&'static str>,
     /// The time that is added to each sync.
     pub(super) delay: Duration,
+    /// Forebay's worker threads, or `None` for its default.
+    pub(super) threads: Option<usize>,
 }
 
 /// The owner or primary comes first.
@@ -61,6 +63,9 @@ impl Servers {
         let variables = disk.iter().flat_map(FaultyDisk::environment);
         let mut options = ForebayOptions::with(&setup.fsync.map_or(vec![], |it| log_arguments(it).to_vec()));
         options.env.extend(variables.map(|(name, value)| (name.to_owned(), value.display().to_string())));
+        if let (Product::Forebay(_), Some(threads)) = (product, setup.threads) {
+            options.args.push(format!("--threads={threads}"));
+        }
         let all = match (product, setup.shape) {
             (_, Shape::Single) => vec![Server::start(product, &options, None)?],
             (Product::Valkey(_), _) => start_replicated(product, &options)?,
