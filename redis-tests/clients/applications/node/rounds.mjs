@@ -29,9 +29,14 @@ export function version(library) {
 
 /** Runs `workers` loops at once. Each calls `round` with unique names until the test ends. */
 export async function repeat(workers, round) {
+  // When all nodes restart, a round counts only if each loop has finished one. Otherwise the next
+  // restart could come before a job has recovered from the last.
+  const [needed, finished] = [process.env.ALL_NODES_RESTART ? workers : 1, new Set()];
   const loop = async (_, worker) => {
     for (let number = 1; !existsSync(`${directory}/stop`); number++) {
       await round(`${worker}-${number}`);
+      if (finished.add(worker).size < needed) continue;
+      finished.clear();
       appendFileSync(`${directory}/rounds`, ".");
     }
   };
