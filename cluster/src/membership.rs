@@ -194,6 +194,9 @@ impl Membership {
             let summary =
                 config.data_dir.clone().map(|directory| SummaryWriter::new(directory, config.me.id.clone(), summary));
             let node = Arc::new(node(config, Writer::start(disk)?, lost_log));
+            if let Some(identity) = &contents.identity {
+                node.candidates.lock().note_stored(identity.cluster, identity.number);
+            }
             if let Some(lost) = node.lost_log_of_several() {
                 node.candidates.lock().join_only(lost.cluster, lost.others.clone());
             }

@@ -80,6 +80,8 @@ pub(super) struct Candidates {
     cluster: Option<(ClusterId, String)>,
     /// The cluster that this node has decided to form.
     forms: Option<ClusterId>,
+    /// The cluster and number in this node's Raft log.
+    stored: Option<(ClusterId, NodeNumber)>,
     /// The seeds may be other nodes. With an `expect` of 1, this node then only joins a cluster.
     needs_others: bool,
     /// This node has sent a greeting with `may_form` false to a node that may form a cluster. That
@@ -105,6 +107,7 @@ impl Candidates {
             reported: BTreeMap::new(),
             cluster: None,
             forms: None,
+            stored: None,
             needs_others: has_seeds,
             has_left_forming_to_others: false,
             former: None,
@@ -115,6 +118,12 @@ impl Candidates {
     /// were last seen at `addresses`.
     pub(super) fn join_only(&mut self, cluster: ClusterId, addresses: Vec<String>) {
         self.former = Some((cluster, addresses));
+    }
+
+    /// Names the cluster in this node's log in every greeting. Call it before the first one, because
+    /// Raft takes a while to start, and new nodes would count this one towards a cluster of their own.
+    pub(super) fn note_stored(&mut self, cluster: ClusterId, number: NodeNumber) {
+        self.stored = Some((cluster, number));
     }
 
     /// Handles the greeting of a node that called this one.
@@ -182,7 +191,7 @@ impl Candidates {
         Greeting {
             description: self.me.clone(),
             incarnation,
-            identity: identity.or(self.forms.map(|cluster| (cluster, FIRST))),
+            identity: identity.or(self.stored).or(self.forms.map(|cluster| (cluster, FIRST))),
             may_form: self.may_form(),
             known: self.known(),
         }

@@ -141,7 +141,8 @@ impl LocalNode {
             if theirs != ours {
                 self.fail(format!(
                     "{address} belongs to another cluster ({theirs}) than this node's log ({ours})\n  hint: --join and --discover must name \
-                     nodes of the cluster in which --data-dir was used; to join the other cluster as a new node, use an empty directory"
+                     nodes of the cluster in which --data-dir was used; to join the other cluster as a new node, use an empty directory, \
+                     but keep this one while its keys may be needed"
                 ));
             }
         }

@@ -3,6 +3,21 @@
 use super::*;
 use crate::state::{Applied, StateChange};
 
+/// Otherwise a node that has lost its disk could form a second cluster with the restarting members.
+/// The runtime has one thread, so Raft cannot start before the greeting.
+#[tokio::test]
+async fn a_restarted_member_names_its_cluster_before_raft_runs() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let first = NodeSetup::new(1).await.on_disk(&directory).start(&[], 1).await;
+    let number = first.joined().await;
+    let cluster = first.state().cluster();
+    first.crash().await;
+    let second = NodeSetup::new(1).await.on_disk(&directory).start(&[], 1).await;
+    let node = &second.membership.node;
+    assert_eq!((node.cluster(), node.greeting().identity), (None, Some((cluster, number))));
+    second.crash().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_form_a_cluster_and_a_fourth_node_joins() {
     let began = Instant::now();
