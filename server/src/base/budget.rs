@@ -45,7 +45,7 @@ pub fn set_maxmemory(bytes: u64) {
     MAXMEMORY.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
 }
 
-/// Notes a step of an export or a full sync.
+/// Notes a step of an export, a full sync, or the load of a snapshot.
 pub fn note_transfer() {
     TRANSFER_ROUNDS.store(ROUNDS_AFTER_TRANSFER, Relaxed);
 }

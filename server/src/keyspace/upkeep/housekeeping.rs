@@ -10,6 +10,7 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use forebay_cluster::SLOT_COUNT;
 use forebay_tasks::Tasks;
 use tracing::warn;
 
@@ -77,7 +78,7 @@ fn check_periodically(upkeep: &Upkeep, stopped: &Receiver<Infallible>) {
             close_idle(upkeep);
             close_stalled(upkeep);
         }
-        if !upkeep.core.store.has_lent() {
+        if !upkeep.core.store.has_lent() && !is_restoring(upkeep) {
             budget::end_round();
         }
         tracking::clear_up(&upkeep.tracking);
@@ -90,6 +91,15 @@ fn check_periodically(upkeep: &Upkeep, stopped: &Receiver<Infallible>) {
         let _timeout_or_end = stopped.recv_timeout(INTERVAL);
         starvation.run(upkeep, due.elapsed());
     }
+}
+
+/// True while slots that may have been loaded from disk lack an owner. Choosing one takes memory for a moment.
+fn is_restoring(upkeep: &Upkeep) -> bool {
+    let lacks_owner = || {
+        let topology = upkeep.core.topology.load();
+        (0..SLOT_COUNT).any(|slot| topology.owner_index(slot).is_none())
+    };
+    budget::for_transfers() > 0 && (upkeep.core.gates.is_restoring.load(Relaxed) || lacks_owner())
 }
 
 /// Closes clients that have been idle for longer than the setting `timeout`. As in Redis, clients
