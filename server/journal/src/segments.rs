@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub use recovery::{Recovered, recover, set_aside};
+pub use recovery::{Recovered, keep_copy, recover, set_aside};
 pub use writer::SegmentWriter;
 
 /// A segment's name is this, a dot, and its number.

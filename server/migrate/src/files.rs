@@ -24,6 +24,12 @@ const MARK: usize = 40;
 const FROM_AOF: &str =
     "start Redis or Valkey on the append-only files, and import from that server, or the file of its SAVE";
 
+/// The start of the names of a node's append-only log.
+const OWN_LOG: &str = "appendonly.log";
+
+const FROM_OWN_LOG: &str = "copy snapshot.rdb and its log into an empty directory, without a suffix .unused, start a \
+                            node on it, and import from that node";
+
 struct RdbFile<'f> {
     path: &'f Path,
     size: u64,
@@ -60,6 +66,13 @@ impl<'f> RdbFile<'f> {
             return Err(refused(problem, "name an RDB file, or a running server as redis://HOST:PORT"));
         }
         let metadata = path.metadata().map_err(file_error(path))?;
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name.starts_with(OWN_LOG) {
+            return Err(refused(format!("{} is a part of an append-only log", path.display()), FROM_OWN_LOG));
+        }
+        if name == "appendonlydir" || name.ends_with(".incr.aof") || name.ends_with(".aof.manifest") {
+            return Err(refused(format!("{} is a part of an append-only file", path.display()), FROM_AOF));
+        }
         if !metadata.is_file() {
             let hint = "an import reads each file twice, so save a pipe to a file first";
             return Err(refused(format!("{} is not a regular file", path.display()), hint));
@@ -70,11 +83,19 @@ impl<'f> RdbFile<'f> {
 
     /// Reads the whole file, and refuses the first part of an append-only file.
     fn check(&self, progress: &Progress) -> Outcome {
-        let mut is_base = false;
+        let (mut is_base, mut log) = (false, None);
         self.read(progress, |item, _| {
             is_base |= matches!(item, RdbItem::Aux { name: b"aof-base", value: b"1" });
+            if let RdbItem::Aux { name: b"forebay-log", value } = item {
+                log = String::from_utf8_lossy(value).split(' ').next().map(|segment| format!("{OWN_LOG}.{segment}"));
+            }
             Ok(())
         })?;
+        let is_beside = |name: String| self.path.with_file_name(name).exists();
+        if log.is_some_and(|log| is_beside(format!("{log}.unused")) || is_beside(log)) {
+            let problem = format!("{} lacks the writes in the files {OWN_LOG}.* next to it", self.path.display());
+            return Err(refused(problem, FROM_OWN_LOG));
+        }
         if is_base && !self.has_only_empty_increments() {
             let problem = "is the base of an append-only file, and lacks the commands of its .incr.aof files";
             return Err(refused(format!("{} {problem}", self.path.display()), FROM_AOF));

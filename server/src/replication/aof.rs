@@ -27,6 +27,7 @@ pub mod replay;
 mod slots;
 mod writer;
 
+use std::io;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
@@ -138,6 +139,15 @@ impl AppendOnlyLog {
         *files = SegmentWriter::new(&self.directory, None);
         self.update(Buffer::restart);
         segments::set_aside(&self.directory, suffix)
+    }
+
+    /// Keeps the log that begins with the segment `first` also under names with a suffix. Blocks.
+    ///
+    /// # Errors
+    /// When a file cannot be copied.
+    pub fn keep_copy(&self, first: u64, suffix: &str) -> io::Result<()> {
+        let files = self.files.lock();
+        files.end(first).map_or(Ok(()), |end| segments::keep_copy(&self.directory, first, end, suffix))
     }
 
     /// True if the log may have a slot that its snapshot lacks.

@@ -10,6 +10,7 @@ use forebay_redis_tests::disk_node::{DiskNode, DiskNodeOptions};
 use forebay_redis_tests::faulty_disk::{FaultyDisk, segments};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
+use forebay_redis_tests::server::forebay_command;
 use tempfile::TempDir;
 
 use super::snapshots::{await_persistence, contents, fill, shut_down};
@@ -122,7 +123,7 @@ fn a_torn_end_is_cut_off_and_damage_is_reported_and_kept() {
     fs::write(&segment, [&content[..], b"half of a frame that was never synced"].concat()).unwrap();
     let node = start(data.path(), ALWAYS);
     assert_eq!(node.connect().command("DBSIZE"), Reply::Integer(3));
-    assert!(node.output().contains("37 bytes behind byte") && !node.output().contains("ERROR"), "{}", node.output());
+    assert!(node.output().contains("37 bytes after byte") && !node.output().contains("ERROR"), "{}", node.output());
     drop(node);
 
     let at = content.windows(6).position(|window| window == b"second").unwrap();
@@ -133,6 +134,77 @@ fn a_torn_end_is_cut_off_and_damage_is_reported_and_kept() {
     assert!(node.output().contains("the append-only log is damaged"), "{}", node.output());
     let mut files = fs::read_dir(data.path()).unwrap().map(|entry| fs::read(entry.unwrap().path()).unwrap());
     assert!(files.any(|file| file == content), "the damaged file is kept");
+}
+
+/// Copies the files whose names contain `suffix`, and cuts the names off there.
+fn copy_without(suffix: &str, from: &Path, to: &Path) {
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        if let Some((name, _)) = entry.file_name().to_str().unwrap().split_once(suffix) {
+            fs::copy(entry.path(), to.join(name)).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_log_that_exceeds_a_smaller_memory_limit_is_kept() {
+    let (data, rescue, value) = (TempDir::new().unwrap(), TempDir::new().unwrap(), "v".repeat(100_000));
+    let node = start(data.path(), &format!("{ALWAYS} --auto-aof-rewrite-percentage 0"));
+    node.connect().run_all((0..500).map(|key| format!("SET {key} {value}")));
+    drop(node);
+    let node = start(data.path(), &format!("{ALWAYS} --maxmemory 32mb"));
+    let mut client = node.connect();
+    assert!(eventually(TIMEOUT, || client.figure("stats", "evicted_keys") > 0));
+    assert_eq!(client.command("SAVE"), Reply::ok());
+    assert!(node.output().contains("and appendonly.log.*.unused"), "{}", node.output());
+
+    let mut import = forebay_command();
+    import.arg("import").arg(data.path().join("snapshot.rdb.unused"));
+    let target = format!("redis://127.0.0.1:{}", client.figure("server", "tcp_port"));
+    let refusal = import.args(["--to", &target]).output().unwrap();
+    assert!(!refusal.status.success() && String::from_utf8_lossy(&refusal.stderr).contains("lacks the writes"));
+    copy_without(".unused", data.path(), rescue.path());
+    assert_eq!(start(rescue.path(), "").connect().command("DBSIZE"), Reply::Integer(500));
+}
+
+#[test]
+fn a_snapshot_and_log_that_were_set_aside_are_loaded_under_their_old_names() {
+    let data = TempDir::new().unwrap();
+    let node = start(data.path(), ALWAYS);
+    run(&mut node.connect(), "SET saved 1; SAVE; SET logged 2; SELECT 9; SET far 3");
+    drop(node);
+    let node = start(data.path(), &format!("{ALWAYS} --databases 4"));
+    assert_eq!(run(&mut node.connect(), "DBSIZE; SET meanwhile 4"), [Reply::Integer(0), Reply::ok()]);
+    assert!(node.output().contains("and its log as appendonly.log.*.unused"), "{}", node.output());
+    shut_down(node, &["SHUTDOWN", "NOSAVE"]);
+    copy_without(".damaged", data.path(), data.path());
+    copy_without(".unused", data.path(), data.path());
+    let node = start(data.path(), ALWAYS);
+    assert_eq!(node.connect().command("MGET saved logged").to_string(), r#"["1", "2"]"#);
+}
+
+#[test]
+fn a_restart_of_a_nearly_full_node_evicts_nothing() {
+    let (data, args) = (TempDir::new().unwrap(), format!("{ALWAYS} --maxmemory 64mb"));
+    let (node, value) = (start(data.path(), &args), "v".repeat(2000));
+    let (mut client, mut keys) = (node.connect(), 0);
+    // Eviction starts 9 % below the limit, at 58.2 MiB.
+    while client.figure("memory", "used_memory") < 56 << 20 {
+        keys += client.run_all((keys..keys + 100).map(|key| format!("SET {key} {value}"))).len();
+    }
+    drop(node);
+    let node = start(data.path(), &args);
+    assert_eq!(run(&mut node.connect(), "SET last 1; DBSIZE")[1], Reply::Integer(keys as i64 + 1));
+}
+
+#[test]
+fn a_node_warns_of_settings_that_keep_no_writes() {
+    let data = TempDir::new().unwrap();
+    run(&mut start(data.path(), ALWAYS).connect(), "SET key old");
+    let node = start(data.path(), "--appendfsync always");
+    assert_eq!(node.connect().command("GET key"), Reply::bulk("old"));
+    for warning in ["no write is synced", "Their old keys return"] {
+        assert!(node.output().contains(warning), "{}", node.output());
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! last sync is damage, which the watermark or the next segment shows. Then the files are kept aside.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::Path;
 
 use forebay_cluster::files::{self, Level, Watermark};
@@ -49,13 +49,9 @@ pub fn recover(directory: &Path, first: u64, mut visit: impl FnMut(&[u8])) -> Re
 /// Adds a suffix to the names of all segments, because their snapshot is not used. They replace earlier
 /// ones with this suffix. Returns true if there were any.
 pub fn set_aside(directory: &Path, suffix: &str) -> bool {
-    let is_earlier =
-        |name: &str| name.starts_with(FILE) && name.strip_suffix(suffix).is_some_and(|it| it.ends_with('.'));
     let numbers = numbers(directory);
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten().filter(|_| !numbers.is_empty()) {
-        if entry.file_name().to_str().is_some_and(is_earlier) {
-            let _kept = remove(&entry.path());
-        }
+    if !numbers.is_empty() {
+        remove_earlier(directory, suffix);
     }
     for path in numbers.iter().map(|number| path_of(directory, *number)) {
         if let Err(error) = fs::rename(&path, files::with_suffix(&path, suffix)) {
@@ -63,6 +59,36 @@ pub fn set_aside(directory: &Path, suffix: &str) -> bool {
         }
     }
     !numbers.is_empty()
+}
+
+/// Keeps the log from `first` to `end` also under names with a suffix, in place of earlier ones.
+///
+/// # Errors
+/// When a file cannot be copied.
+pub fn keep_copy(directory: &Path, first: u64, end: LogOffset, suffix: &str) -> io::Result<()> {
+    remove_earlier(directory, suffix);
+    for number in first..=end.segment {
+        let path = path_of(directory, number);
+        let aside = files::with_suffix(&path, suffix);
+        // The last segment may still grow, so it gets no link.
+        if number == end.segment || fs::hard_link(&path, &aside).is_err() {
+            let length = if number == end.segment { end.length } else { u64::MAX };
+            let mut copy = files::open(&aside)?;
+            io::copy(&mut fs::File::open(&path)?.take(length), &mut copy)?;
+            copy.sync_all()?;
+        }
+    }
+    Ok(())
+}
+
+fn remove_earlier(directory: &Path, suffix: &str) {
+    let is_earlier =
+        |name: &str| name.starts_with(FILE) && name.strip_suffix(suffix).is_some_and(|it| it.ends_with('.'));
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.file_name().to_str().is_some_and(is_earlier) {
+            let _kept = remove(&entry.path());
+        }
+    }
 }
 
 /// True if the disk once had more of the log than the valid frames up to `valid`.
@@ -96,13 +122,16 @@ fn cut(
     let place = path_of(directory, end.map_or(first, |end| end.segment));
     let (place, length) = (place.display(), end.map_or(0, |end| end.length));
     if is_damaged {
+        let kept = match too_long.len() {
+            0 => "The rest of the log is missing".to_owned(),
+            _ => format!("The files are kept as {FILE}.*.{}-*", files::DAMAGED),
+        };
         error!(
-            "the append-only log is damaged behind byte {length} of {place}. This node lacks the writes from there on, \
-             and gets them only if another node has them. The {bytes} bytes that follow are kept in {FILE}.*.{}-TIME",
-            files::DAMAGED
+            "the append-only log is damaged after byte {length} of {place}. This node lacks the writes from there on, \
+             and gets them only if another node has them. {kept}"
         );
     } else if bytes > 0 {
-        warn!("{bytes} bytes behind byte {length} of {place} are cut off, because a crash has left them incomplete");
+        warn!("{bytes} bytes after byte {length} of {place} are cut off, because a crash has left them incomplete");
     }
     if is_damaged || !too_long.is_empty() {
         watermark.clear();

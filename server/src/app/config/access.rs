@@ -127,7 +127,7 @@ impl Config {
     /// Warnings about open ports, weak promises and ignored variables. They do not prevent a start.
     pub fn risks(&self) -> Vec<Fault> {
         let ports = self.risk_of_client_ports().into_iter().chain(self.risk_of_peer_ports());
-        let others = self.risk_of_queries().into_iter().chain(self.risk_of_one_ack());
+        let others = self.risk_of_queries().into_iter().chain(self.risk_of_one_ack()).chain(self.risk_of_no_log());
         ports.chain(others).chain(self.ignored_variables.iter().cloned()).collect()
     }
 
@@ -137,6 +137,12 @@ impl Config {
         let syncs_always = self.appendonly && self.parameters.iter().any(|it| it.is("appendfsync", "always"));
         let problem = "a failover can still lose an acknowledged write, because only the owner's disk must have it";
         (has_peers && syncs_always).then(|| Fault::unplaced("--appendfsync", problem, "set --min-acks 2"))
+    }
+
+    fn risk_of_no_log(&self) -> Option<Fault> {
+        let is_in_vain = !self.appendonly && self.parameters.iter().any(|it| it.is("appendfsync", "always"));
+        let problem = "no write is synced, because the append-only log is off";
+        is_in_vain.then(|| Fault::unplaced("--appendfsync", problem, "set --appendonly yes"))
     }
 
     fn risk_of_queries(&self) -> Option<Fault> {

@@ -36,7 +36,8 @@ pub(crate) static TABLE: &[Spec] = &[
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .differs(
             "`numlocal` is about the keys' owners. Syncs at once, with any `appendfsync`. Without `--appendonly`, \
-             and in scripts and transactions, the reply is `[0, 0]` without a wait.",
+             and in scripts and transactions, the reply is `[0, 0]` without a wait. A `numlocal` of 1 without \
+             `--appendonly` is an error.",
         )
         .docs(
             "generic",

@@ -14,8 +14,8 @@ use tracing::{error, info, warn};
 
 use super::head::{FOREIGN, Unreadable};
 use super::reader::{Contents, Reader};
-use super::{Snapshots, UNUSED, head};
-use crate::base::memory;
+use super::{FileHead, Snapshots, UNUSED, head};
+use crate::base::{budget, memory};
 use crate::redis::scripts;
 use crate::replication::Host;
 
@@ -41,12 +41,26 @@ pub fn open(snapshots: &Snapshots) {
 /// Checks the append-only log that continues the snapshot, and keeps any other aside.
 fn open_log(snapshots: &Snapshots, path: &Path) {
     let (Some(log), head) = (&snapshots.log, snapshots.file.lock().clone()) else { return };
-    match head.and_then(|head| head.log) {
-        Some(start) if log.recover(start.segment, path.metadata().map_or(0, |it| it.len())) => {
-            snapshots.damaged.fetch_add(1, Relaxed);
+    let Some(start) = head.and_then(|head| head.log) else {
+        if set_aside_log(snapshots) {
+            error!(
+                "the snapshot of the append-only log is missing, so this node starts without the log's keys. The log is \
+                 kept as {}.*.{UNUSED}",
+                segments::FILE
+            );
         }
-        Some(_) => {}
-        None => set_aside_log(snapshots),
+        return;
+    };
+    if log.recover(start.segment, path.metadata().map_or(0, |it| it.len())) {
+        snapshots.damaged.fetch_add(1, Relaxed);
+    }
+    if !snapshots.outlast_the_process() {
+        warn!(
+            "--appendonly and --save are off, so {} and {}.* get no further writes. Their old keys return whenever all \
+             nodes have stopped. To prevent that, stop this node and remove the files",
+            path.display(),
+            segments::FILE
+        );
     }
 }
 
@@ -125,6 +139,7 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     }
     info!(slots = slots.len(), "loading the snapshot {}", path.display());
     snapshots.core.gates.is_restoring.store(true, Relaxed);
+    budget::note_transfer();
     let before = snapshots.core.store.counters();
     let result = Reader::new(snapshots, &head, &slots).read(path, host);
     let after = snapshots.core.store.counters();
@@ -138,18 +153,25 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
             None => {}
         }
     }
+    budget::note_transfer();
     snapshots.core.gates.is_restoring.store(false, Relaxed);
     let Ok(Contents { keys, expired, changes, names, .. }) =
         result.inspect_err(|problem| set_aside_damaged(snapshots, path, problem))
     else {
         return false;
     };
-    info!(keys, expired, changes, names = names.len(), took = ?began.elapsed(), "loaded the snapshot");
+    let (names_count, took) = (names.len(), began.elapsed());
+    if head.log.is_some() {
+        let (snapshot_keys, logged_changes) = (keys, changes);
+        info!(snapshot_keys, logged_changes, names = names_count, ?took, "loaded the snapshot and its append-only log");
+    } else {
+        info!(keys, expired, names = names_count, ?took, "loaded the snapshot");
+    }
     let is_exceeded = |budget| memory::used() > budget + budget / TOLERATED_EXCESS;
     if snapshots.core.settings.memory_budget().is_some_and(is_exceeded)
         || after.evicted_persistent > before.evicted_persistent
     {
-        keep_oversized(path);
+        keep_oversized(snapshots, path, &head);
     }
     snapshots.loaded_keys.fetch_add(keys, Relaxed);
     snapshots.expired_keys.fetch_add(expired, Relaxed);
@@ -158,14 +180,16 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     true
 }
 
-/// Gives the file a second name, because the next save lacks the keys that are evicted.
-fn keep_oversized(path: &Path) {
+/// Gives the files a second name, because the next save lacks the keys that are evicted.
+fn keep_oversized(snapshots: &Snapshots, path: &Path, head: &FileHead) {
     let aside = files::with_suffix(path, UNUSED);
     let _missing = fs::remove_file(&aside);
     let linked = fs::hard_link(path, &aside).or_else(|_| fs::copy(path, &aside).map(drop));
-    let kept = match linked.and_then(|()| files::sync_directory_of(path)) {
-        Ok(()) => format!("The whole file is kept as {}, which `forebay import` can read", aside.display()),
-        Err(error) => format!("The file could not be kept ({error}), so copy it before the next save"),
+    let log = snapshots.log.as_ref().zip(head.log);
+    let keep_log = |()| log.map_or(Ok(()), |(log, start)| log.keep_copy(start.segment, UNUSED));
+    let kept = match linked.and_then(keep_log).and_then(|()| files::sync_directory_of(path)) {
+        Ok(()) => format!("All of it is kept as {}{}", aside.display(), way_to_the_keys(log.is_some())),
+        Err(error) => format!("It could not be kept ({error}), so copy the data directory before the next save"),
     };
     error!("the snapshot has more data than --maxmemory allows, so keys are evicted or writes refused. {kept}");
 }
@@ -173,34 +197,38 @@ fn keep_oversized(path: &Path) {
 fn set_aside_damaged(snapshots: &Snapshots, path: &Path, problem: &Unreadable) {
     *snapshots.file.lock() = None;
     snapshots.damaged.fetch_add(1, Relaxed);
-    set_aside_log(snapshots);
+    let log = set_aside_log(snapshots).then(|| format!(", and its log as {}.*.{UNUSED}", segments::FILE));
     let kept = match files::move_aside(path) {
-        Ok(aside) => format!("It is kept as {}", aside.display()),
+        Ok(aside) => format!("It is kept as {}{}", aside.display(), log.unwrap_or_default()),
         Err(error) => format!("It could not be kept aside ({error}), so copy it before the next save"),
     };
     error!("the snapshot {} cannot be used: {problem}. {kept}. This node continues without its keys", path.display());
 }
 
-fn set_aside_log(snapshots: &Snapshots) {
-    if snapshots.log.as_ref().is_some_and(|log| log.set_aside(UNUSED)) {
-        warn!(
-            "the append-only log is not used without its snapshot. Its files are kept as {}.*.{UNUSED}",
-            segments::FILE
-        );
+/// True if there was a log.
+fn set_aside_log(snapshots: &Snapshots) -> bool {
+    snapshots.log.as_ref().is_some_and(|log| log.set_aside(UNUSED))
+}
+
+/// The end of a sentence that names an unused snapshot.
+fn way_to_the_keys(has_log: bool) -> String {
+    if !has_log {
+        return ": if keys are missing, `forebay import` can read it".to_owned();
     }
+    format!(
+        " and {}.*.{UNUSED}: if keys are missing, copy these files into an empty directory without their suffix, start \
+         a node on it, and import from that node",
+        segments::FILE
+    )
 }
 
 /// Renames the file, so that no save replaces it. It replaces an earlier unused file.
 pub(super) fn set_aside_unused(snapshots: &Snapshots, reason: &str) {
     let (Some(path), Some(_)) = (&snapshots.path, snapshots.file.lock().take()) else { return };
     let aside = files::with_suffix(path, UNUSED);
-    set_aside_log(snapshots);
+    let way = way_to_the_keys(set_aside_log(snapshots));
     match fs::rename(path, &aside).and_then(|()| files::sync_directory_of(path)) {
-        Ok(()) => warn!(
-            "the snapshot is not used, because {reason}. It is kept as {}: if keys are missing, `forebay import` \
-             can read it",
-            aside.display()
-        ),
+        Ok(()) => warn!("the snapshot is not used, because {reason}. It is kept as {}{way}", aside.display()),
         Err(error) => error!("{} is not used, because {reason}, and could not be renamed: {error}", path.display()),
     }
 }

@@ -123,7 +123,7 @@ fn warn_of_wait(snapshots: &Snapshots, lost: usize, away: &[&Member]) {
     let name = |member: &&Member| format!("node {} ({})", member.number, member.description.peer_address());
     warn!(
         "{lost} slots are not served, because the newest snapshot may be at {}. Start the missing nodes. The wait \
-         ends after {:?} (--restore-wait), or with `forebay cluster drain NODE`",
+         ends after {:?} (--restore-wait), or with `forebay cluster drain NODE`, which you need if that node has lost its disk",
         away.iter().map(name).collect::<Vec<_>>().join(", "),
         snapshots.restore_wait
     );
