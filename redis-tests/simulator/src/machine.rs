@@ -131,8 +131,15 @@ impl Machine {
     }
 
     async fn serve(&self, config: Config, terminating: CancellationToken) {
-        let started = App::start(&config, &Handle::current()).await;
-        let app = started.unwrap_or_else(|error| run::fail(format!("{} does not start: {error}", self.name)));
+        let began = now();
+        let app = match App::start(&config, &Handle::current()).await {
+            Ok(app) => app,
+            // The disk has filled up during the start, so the supervisor tries again later.
+            Err(error) if self.full_until.get() > began && error.to_string().contains("No space left on device") => {
+                return warn!("the node exits: {error}");
+            }
+            Err(error) => run::fail(format!("{} does not start: {error}", self.name)),
+        };
         self.node.replace(Some(app.node().clone()));
         let mut failure = app.node().member().expect("a member").membership.failure();
         tokio::select! {
