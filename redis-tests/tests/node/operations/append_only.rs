@@ -273,6 +273,8 @@ fn the_log_can_be_switched_on_and_off_without_a_loss() {
     for (count, args) in (1..).zip(["--save 1h", "--appendonly yes", "--appendonly yes", "--save 1h", ""]) {
         let node = start(data.path(), args);
         assert_eq!(node.connect().command("INCR starts"), Reply::Integer(count), "{args}");
+        // The first write may be in the snapshot that begins the log. Its reply waits for that snapshot.
+        assert_eq!(node.connect().command("INCR logged"), Reply::Integer(count), "{args}");
         shut_down(node, &["SHUTDOWN"]);
         assert_eq!(segments(data.path()).is_empty(), !args.contains("appendonly"), "{args}");
     }
