@@ -12,6 +12,7 @@
 
 mod apply;
 mod change;
+mod current_disks;
 mod facts;
 mod fixed_point;
 mod kept_copies;

@@ -407,6 +407,7 @@ impl ClusterState {
     fn take_all_from(&mut self, number: NodeNumber) {
         let stored: SlotSet =
             self.slots().filter(|(_, slot)| slot.is_stored_by(number)).map(|(slot, _)| slot).collect();
+        let held = stored.iter().filter(|slot| !self.slot(*slot).syncing.contains(&number)).collect();
         let (all, reports) = (Arc::make_mut(&mut self.slots), Arc::make_mut(&mut self.reports));
         for slot in stored.iter() {
             let state = all.get_mut(slot);
@@ -420,6 +421,7 @@ impl ClusterState {
         }
         reports.values_mut().for_each(|reports| reports.retain(|(reporter, _)| *reporter != number));
         reports.retain(|_, reports| !reports.is_empty());
+        self.note_current_disk(number, held);
     }
 
     /// Computes the target for the present members, and takes the slots' next step towards it.

@@ -14,6 +14,7 @@
 
 use std::sync::Arc;
 
+use super::current_disks::CurrentDisks;
 use super::logs::AwaitedLogs;
 use super::{ClusterState, Member, Slot, SlotSet, Subject};
 use crate::release::levels;
@@ -36,6 +37,7 @@ pub(super) struct Claims {
     /// The members whose snapshots lost slots wait for, running or not.
     awaited: Vec<NodeNumber>,
     logs: AwaitedLogs,
+    pub(super) disks: CurrentDisks,
 }
 
 /// Counts the slots that were served again empty, or from a copy that may lack writes.
@@ -76,7 +78,7 @@ impl ClusterState {
 
     pub(super) fn claims(&self) -> Claims {
         let awaited = self.awaited_members().map(|member| member.number).collect();
-        Claims { kept: self.kept_copies().collect(), awaited, logs: self.awaited_logs() }
+        Claims { kept: self.kept_copies().collect(), awaited, logs: self.awaited_logs(), disks: self.current_disks() }
     }
 
     pub fn losses(&self) -> Losses {

@@ -34,11 +34,20 @@ impl AwaitedLogs {
 }
 
 impl ClusterState {
-    pub(super) fn awaited_logs(&self) -> AwaitedLogs {
+    /// The number of append-only logs that have each acknowledged write. 1 if the members have no logs.
+    pub(super) fn logged_acks(&self) -> usize {
+        let settings =
+            self.members_with_logs().filter_map(|member| self.setting(member.number, MIN_ACKS)?.parse().ok());
+        settings.min().unwrap_or(1_usize).min(self.wanted_copies())
+    }
+
+    fn members_with_logs(&self) -> impl Iterator<Item = &Member> {
         let has_log = |member: &&Member| self.setting(member.number, APPEND_ONLY) == Some("yes");
-        let mut members: Vec<_> = self.members().filter(has_log).filter(|member| self.is_awaited(member)).collect();
-        let min_acks = members.iter().filter_map(|member| self.setting(member.number, MIN_ACKS)?.parse().ok()).min();
-        let min_acks = min_acks.unwrap_or(1_usize).min(self.wanted_copies());
+        self.members().filter(has_log).filter(|member| self.is_awaited(member))
+    }
+
+    pub(super) fn awaited_logs(&self) -> AwaitedLogs {
+        let (mut members, min_acks) = (Vec::from_iter(self.members_with_logs()), self.logged_acks());
         if min_acks < 2 || self.level() < levels::APPEND_ONLY_LOG {
             return AwaitedLogs::default();
         }

@@ -60,6 +60,7 @@ impl ClusterState {
         }
         self.count_loss(losses);
         self.prune_copies();
+        self.prune_current_disks();
         self.end_drains();
     }
 

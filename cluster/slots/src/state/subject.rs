@@ -50,6 +50,8 @@ pub enum Subject {
     /// For each member and epoch: the slots of which it has the last copy.
     KeptCopy,
     Losses,
+    /// For each member: the slots whose latest data is on its disk, while they accept no writes.
+    CurrentDisk,
     /// For each member and setting: its value.
     Setting,
     GroupsFile,
@@ -101,6 +103,7 @@ impl Subject {
             Subject::SnapshotMark => "snapshot/",
             Subject::KeptCopy => "kept/",
             Subject::Losses => "kept/losses",
+            Subject::CurrentDisk => "current disk/",
             Subject::Setting => "settings/",
             Subject::GroupsFile => "settings/groups",
         }

@@ -62,7 +62,8 @@ impl RunningMembers {
     }
 
     /// True if the `successor` of a lost slot has no data, or only a copy from before the slot's last
-    /// owner ended. A snapshot does not count, because it has all writes after an orderly shutdown.
+    /// owner ended. A [current disk](super::current_disks) does not count, because it has all writes after
+    /// an orderly shutdown.
     pub(super) fn is_loss(
         &self,
         number: u16,
@@ -70,13 +71,17 @@ impl RunningMembers {
         successor: Option<NodeNumber>,
         reports: &[(NodeNumber, Position)],
     ) -> bool {
-        let has_data = || reports.iter().any(|(by, at)| Some(*by) == successor && *at != Position::default());
-        let copies =
-            self.claims.kept.iter().filter(|copy| Some(copy.member) == successor && copy.slots.contains(number));
+        let mut with_data = reports.iter().filter(|(_, at)| *at != Position::default()).map(|(by, _)| *by);
+        let has_current_copy = |member: NodeNumber| {
+            let copies = self.claims.kept.iter().filter(|copy| copy.member == member && copy.slots.contains(number));
+            copies.map(|copy| copy.is_current(before)).max()
+        };
+        let is_current =
+            |member| has_current_copy(member) == Some(true) || self.claims.disks.may_include(member, number);
         let was_served = before.owned_since > 0;
         before.is_lost()
             && was_served
-            && (!has_data() || copies.map(|copy| copy.is_current(before)).max() == Some(false))
+            && (successor.and_then(has_current_copy) == Some(false) || !with_data.any(is_current))
     }
 
     /// Chooses an owner for a slot without replicas. Prefers nodes that were syncing the slot,
