@@ -166,10 +166,13 @@ impl Engine {
     }
 
     /// Runs a request, unless a gate refuses or delays it.
-    #[inline]
+    #[inline(always)]
     fn admit(&self, session: &mut Session, request: &Request<'_>, reply: &mut Reply, clock: &mut Instant) -> Step {
-        let screened = screen::request(&self.node, session, request.command, request.args);
-        let passed = screened.and_then(|()| gates::pass(&self.node, session, request.command));
+        // The compiler does not inline the closure of an `and_then` here.
+        let passed = match screen::request(&self.node, session, request.command, request.args) {
+            Ok(()) => gates::pass(&self.node, session, request.command),
+            Err(error) => Err(error),
+        };
         match passed.map(|may_run| may_run || gates::spares_script(&self.node, session, request)) {
             Ok(true) if session.is_queueing => self.queue(session, request, reply, clock),
             Ok(true) => match gates::refusal_in_cluster(session, request.command, request.args) {

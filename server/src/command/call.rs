@@ -59,10 +59,12 @@ impl KeyedRequest<'_> {
     ) -> Result<(), CommandError> {
         let KeyedRequest { command, args, keys } = self;
         let Run::Keys(handler) = command.spec.run else { unreachable!("{command:?} does not run on keys") };
-        if keys.iter().any(|key| !command.spec.may_use(key.bytes())) {
-            return Err(CommandError::text(
-                "ERR keys that begin with __forebay__:query: are reserved for FOREBAY.QUERY",
-            ));
+        for key in keys {
+            if !command.spec.may_use(key.bytes()) {
+                return Err(CommandError::text(
+                    "ERR keys that begin with __forebay__:query: are reserved for FOREBAY.QUERY",
+                ));
+            }
         }
         let now = session.now;
         handler(&mut Call { command, args, keys, session, reply, node, now }, keyspace)

@@ -299,7 +299,7 @@ impl Session {
     /// Makes the next replies wait for earlier changes of these keys. If too few replicas held a
     /// value, it could be lost with its owner after a client has read it. But a slot that lacks
     /// replicas accepts no writes, so reads need not wait until a new replica is filled.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn await_earlier_changes(&mut self, member: &LocalMember, keys: &[Key<'_>], by_all: bool) {
         if member.min_acks > 1 || by_all {
             let unacknowledged = &mut self.replicated.get_or_insert_default().unacknowledged;

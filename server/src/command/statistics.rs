@@ -14,7 +14,7 @@ use crate::command::session::Session;
 use crate::node::Node;
 
 /// Counts a command that began at `clock`, and sets `clock` to its end.
-#[inline]
+#[inline(always)]
 pub(crate) fn count(
     node: &Node,
     session: &Session,

@@ -458,7 +458,7 @@ fn write_string_or_null(reply: &mut Reply, value: Option<StringRef<'_>>) {
 
 /// Writes a value as a bulk string. A number is formatted directly into the reply. A large value is
 /// not copied, because the reply can share its memory.
-#[inline]
+#[inline(always)]
 fn write_string(reply: &mut Reply, value: StringRef<'_>) {
     match value.view() {
         StringView::Integer(number) => reply.bulk_integer(number),

@@ -81,14 +81,14 @@ impl Table {
     }
 
     /// The top-level command of this name, in upper or lower case.
-    #[inline]
+    #[inline(always)]
     pub fn by_name(&self, name: &[u8]) -> Option<&Command> {
         self.by_name.find(name).map(|row| &self.commands[row])
     }
 
     /// Like [`Table::resolve`], but only for commands without subcommands. Returns `None` for
     /// others, and if the request does not resolve.
-    #[inline]
+    #[inline(always)]
     pub fn resolve_plain(&self, args: Args<'_>) -> Option<&Command> {
         self.by_name(args.name()).filter(|command| !command.is_container && command.spec.accepts(args.len()))
     }

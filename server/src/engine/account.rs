@@ -13,7 +13,7 @@ use crate::command::table::Unresolved;
 
 impl Engine {
     /// Counts a command that began at `clock`, and sets `clock` to its end.
-    #[inline]
+    #[inline(always)]
     pub(super) fn account(
         &self,
         session: &Session,

@@ -99,7 +99,7 @@ impl<'b> Batch<'_, 'b> {
     /// another request may be added. Returns false if the batch has no room, or if the request does
     /// not resolve to a command that runs on keys. Other commands may change the session, on which
     /// later requests depend, unless they have [`Flags::CONTINUES_BATCH`].
-    #[inline]
+    #[inline(always)]
     pub fn add(&mut self, session: &Session, args: Args<'b>) -> bool {
         let table = self.engine.table;
         let Some(command) = table.resolve_plain(args).or_else(|| table.resolve(args).ok()) else {

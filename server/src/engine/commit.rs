@@ -43,6 +43,7 @@ impl Engine {
         }
     }
 
+    #[inline(always)]
     fn commit_listed(&self, session: &mut Session, request: &Request<'_>, keyspace: &mut Keyspace<'_>) {
         let event = request.command.full_name;
         if keyspace.has_changed_others() || session.run.changes.is_some() {

@@ -81,7 +81,7 @@ impl Engine {
         self.node.store.key(db, forebay_cluster::slot_of(bytes), bytes)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn lock(&self, keys: &[Key<'_>], session: &Session) -> Keyspace<'_> {
         let keyspace = match keys {
             [key] => self.node.store.lock(key.slot(), session.now),

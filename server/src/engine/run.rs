@@ -38,7 +38,7 @@ enum Ran<'r> {
 
 impl Engine {
     /// Runs a request once. `clock` holds its start time, and afterwards its end time.
-    #[inline]
+    #[inline(always)]
     pub(super) fn run(
         &self,
         session: &mut Session,

@@ -51,6 +51,7 @@ impl Replication {
     /// locks as the run. Before the call, remove loaded values that the store must not keep
     /// ([`crate::cache::freshness::fill`]). Returns the records that replicas must process before
     /// the reply, if the reply waits for replicas.
+    #[inline(always)]
     pub fn record(&self, keyspace: &mut Keyspace<'_>, changes: &mut [KeyChange<'_>]) -> Recorded {
         let mut recorded = Recorded::default();
         match &*changes {

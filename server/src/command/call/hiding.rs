@@ -21,7 +21,7 @@ impl KeyedRequest<'_> {
     ///
     /// # Errors
     /// When the command fails, or would write a key of a read-only group.
-    #[inline]
+    #[inline(always)]
     pub fn run_guarded(
         self,
         node: &Node,

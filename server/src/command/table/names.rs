@@ -56,7 +56,7 @@ impl NameIndex {
     }
 
     /// The index of this name in the list that was given to [`Self::new`].
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(&self, text: &[u8]) -> Option<usize> {
         let prefix = NamePrefix::of(text);
         let mut at = prefix.hash(self.shift);

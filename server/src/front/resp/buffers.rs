@@ -175,6 +175,7 @@ impl DecodedRequests {
         self.next == self.decoded
     }
 
+    #[inline(always)]
     fn finish(&mut self, input: &mut BytesMut) {
         if let Some(last) = self.requests[..self.decoded].last() {
             input.advance(last.bytes.end);
@@ -220,7 +221,7 @@ thread_local! {
 
 impl Buffers {
     /// Takes buffers from the pool, or creates them. The input buffer begins with `input`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn take_with(input: &[u8]) -> Box<Buffers> {
         let mut buffers = POOL.with_borrow_mut(Vec::pop).unwrap_or_else(Buffers::new);
         buffers.input.extend_from_slice(input);
@@ -280,7 +281,9 @@ impl Buffers {
         self.input.clear();
         self.requests.clear();
         self.reply.clear();
-        self.reply.shrink_to(LARGEST_KEPT_REPLY);
+        if self.reply.allocated() > LARGEST_KEPT_REPLY {
+            self.reply.shrink_to(LARGEST_KEPT_REPLY);
+        }
         // After `clear`, `reserve` makes the whole allocation usable again, including the part that
         // was consumed.
         self.input.reserve(READ_BYTES);

@@ -235,6 +235,7 @@ impl Drop for ReadAhead {
 
 /// Makes one system call to write at most `most` bytes. A reply in one piece takes the plain call,
 /// which is cheaper than the vectored one.
+#[inline(always)]
 pub(super) fn poll_write_reply<S: AsyncWrite>(
     stream: Pin<&mut S>,
     context: &mut Context<'_>,
