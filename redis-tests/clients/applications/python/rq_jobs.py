@@ -45,8 +45,8 @@ with workers.running("-m", "rq.cli", "worker", "--url", workers.URL):
         # The worker runs the jobs in order.
         if eventually(SECONDS_PER_BATCH, has_result, batch[-1]):
             finish_round()
-        # A result expires after 500 s, so the final check cannot read all of them.
-        finished.update(parcel for parcel in batch if until_it_succeeds(has_result, parcel))
+        # A job expires 500 s after its result, which can come later than the end of its batch.
+        finished.update(parcel for parcel in set(parcels) - finished if until_it_succeeds(has_result, parcel))
     assert eventually(60, queue.is_empty), "the worker takes no jobs"
     for parcel in set(parcels) - finished:
         assert eventually(SECONDS_PER_BATCH, is_kept, parcel), f"{parcel} is lost"
