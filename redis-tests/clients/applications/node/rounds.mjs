@@ -10,7 +10,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 const [host, port, directory] = process.argv.slice(2);
 // When all nodes restart, they load their files and forget their scripts, as Redis does.
-const FAULT_REPLY = process.env.ALL_NODES_RESTART
+const FAULT_REPLY = process.env.POWER_FAILURES
   ? /^(UNSURE|CLUSTERDOWN|TRYAGAIN|NOREPLICAS|LOADING|NOSCRIPT)\b/
   : /^(UNSURE|CLUSTERDOWN|TRYAGAIN|NOREPLICAS)\b/;
 const LOST_CONNECTION = /ECONNRESET|ECONNREFUSED|EPIPE|Connection is closed|connection close|max retries per request/;
@@ -31,7 +31,7 @@ export function version(library) {
 export async function repeat(workers, round) {
   // When all nodes restart, a round counts only if each loop has finished one. Otherwise the next
   // restart could come before a job has recovered from the last.
-  const [needed, finished] = [process.env.ALL_NODES_RESTART ? workers : 1, new Set()];
+  const [needed, finished] = [process.env.POWER_FAILURES ? workers : 1, new Set()];
   const loop = async (_, worker) => {
     for (let number = 1; !existsSync(`${directory}/stop`); number++) {
       await round(`${worker}-${number}`);

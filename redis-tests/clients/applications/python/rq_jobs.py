@@ -2,8 +2,8 @@
 
 A fault can strand a job, also on Redis: rq then keeps it in the intermediate queue or in a
 registry, and marks it as failed after more than a minute. No setting shortens that minute. So the
-program checks that each job has its result or is still in one of these places. A job runs twice
-only if a fault makes the producer add it twice.
+program checks that each job has its result or is still in one of these places, and that a stranded
+job runs when it is queued again. A job runs twice only if a fault makes the producer add it twice.
 """
 
 import rq
@@ -52,4 +52,8 @@ with workers.running("-m", "rq.cli", "worker", "--url", workers.URL):
         assert eventually(SECONDS_PER_BATCH, is_kept, parcel), f"{parcel} is lost"
         if eventually(1, has_result, parcel):
             finished.add(parcel)
-print(f"rq {rq.VERSION}: {workers.check_runs(parcels, finished)}")
+    counts = workers.check_runs(parcels, finished)
+    for parcel in set(parcels) - finished:
+        queue.enqueue_job(Job.fetch(parcel, connection=client))
+        assert eventually(SECONDS_PER_BATCH, has_result, parcel), f"{parcel} cannot run again"
+print(f"rq {rq.VERSION}: {counts}")

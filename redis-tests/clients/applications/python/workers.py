@@ -21,8 +21,9 @@ DELIVERED = DIRECTORY / "delivered"
 LOG = DIRECTORY / "workers.log"
 BATCH = 5
 
-# A test injects at most four faults, and each can affect the batch that is in progress.
-MOST_AFFECTED = 4 * BATCH
+# A power failure can affect the job that is in progress. The other tests inject at most four faults,
+# and each can affect the batch that is in progress.
+MOST_AFFECTED = int(os.environ.get("POWER_FAILURES", 4 * BATCH))
 
 # After this time, the producer leaves a batch to the final check.
 SECONDS_PER_BATCH = 10

@@ -174,7 +174,7 @@ fn rq_loses_no_job_in_power_failures() {
 
 /// All nodes are killed, and their logs lose what was not synced.
 fn run_during_power_failures(mut application: Application) {
-    application.command.env("ALL_NODES_RESTART", "1");
+    application.command.env("POWER_FAILURES", POWER_FAILURES.to_string());
     let options = ClusterOptions::with(&format!("{PRESET} --appendonly yes --appendfsync always"));
     let (mut cluster, disk, mut unsynced) = (Cluster::prepare(options), FaultyDisk::build(), 0);
     for node in &mut cluster.nodes {
