@@ -59,7 +59,7 @@ pub fn check_readers() -> u64 {
 
 /// The random queries whose rules are derived.
 pub fn queries() -> usize {
-    number("FOREBAY_QUERIES", 80)
+    number("FOREBAY_RANDOM_QUERIES", 80)
 }
 
 /// The checker's sessions that read their own commits.
