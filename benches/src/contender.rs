@@ -35,9 +35,11 @@ pub(crate) enum Kind {
     Memcached {
         threads: usize,
     },
-    /// Forebay with one thread as the only member of a cluster, as it starts by default.
+    /// Forebay as the only member of a cluster, as it starts by default.
     Member {
         binary: PathBuf,
+        /// `None` for the default number.
+        threads: Option<usize>,
     },
     /// See [`crate::floor`].
     Floor,
@@ -199,7 +201,10 @@ impl Kind {
             ),
             Kind::Memcached { threads } => memcached(*threads),
             Kind::Floor => floor(),
-            Kind::Member { binary } => forebay(binary, &ForebayOptions::with(&["--threads", "1"]), directory),
+            Kind::Member { binary, threads: None } => forebay(binary, &ForebayOptions::default(), directory),
+            Kind::Member { binary, threads: Some(threads) } => {
+                forebay(binary, &Groups::None.options(*threads, directory), directory)
+            }
             Kind::Forebay { binary, threads, groups } => {
                 // Forebay runs alone, like the other servers.
                 let options = ForebayOptions { alone: true, ..groups.options(*threads, directory) };

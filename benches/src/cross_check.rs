@@ -105,10 +105,10 @@ fn benchmark(server: &Contender, command: &str, pipeline: usize, requests: u64) 
         .args(["-n", &requests.to_string(), "-P", &pipeline.to_string()])
         .args(words)
         .output()
-        .map_err(|error| Failure::CrossCheck(error.to_string()))?;
+        .map_err(|error| Failure::RedisBenchmark(error.to_string()))?;
     match output.status.success() {
         _ if interrupt::requested() => Err(LoadError::Interrupted.into()),
         true => Ok(()),
-        false => Err(Failure::CrossCheck(String::from_utf8_lossy(&output.stderr).into_owned())),
+        false => Err(Failure::RedisBenchmark(String::from_utf8_lossy(&output.stderr).into_owned())),
     }
 }

@@ -48,7 +48,7 @@ const EXPIRING: usize = 100;
 
 /// Prints the table.
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
-    let mut servers = vec![("Forebay", Kind::Member { binary: forebay_binary()? })];
+    let mut servers = vec![("Forebay", Kind::Member { binary: forebay_binary()?, threads: Some(1) })];
     servers.extend((!options.without_redis).then(|| ("redis-server", Kind::redis(1))));
     let dataset = Dataset { kind: workload::Kind::Strings, value_bytes: VALUE_BYTES, keys: options.keys };
     let progress = Progress::new(servers.len() * (options.minutes + 2));

@@ -37,7 +37,7 @@ pub(crate) enum Failure {
     #[error("the floor cannot serve: {0}")]
     Floor(std::io::Error),
     #[error("redis-benchmark failed: {0}")]
-    CrossCheck(String),
+    RedisBenchmark(String),
     #[error("callgrind has written no counts: {error}")]
     NotCounted { error: std::io::Error },
     #[error("the program `forebay` was not built: correct the error above, or set FOREBAY_BIN")]

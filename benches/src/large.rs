@@ -53,7 +53,9 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let mut binaries: Vec<_> = options.baseline.iter().map(|binary| ("baseline", binary.clone())).collect();
     binaries.push(("Forebay", forebay_binary()?));
     let mut servers = Vec::from_iter((!options.without_redis).then(|| ("redis-server", Kind::redis(1))));
-    servers.extend(binaries.iter().map(|(name, binary)| (*name, Kind::Member { binary: binary.clone() })));
+    servers.extend(
+        binaries.iter().map(|(name, binary)| (*name, Kind::Member { binary: binary.clone(), threads: Some(1) })),
+    );
     for table in Table::value_variants().iter().filter(|table| options.only.is_empty() || options.only.contains(table))
     {
         match table {

@@ -32,6 +32,7 @@ mod option_values;
 mod postgres_wire;
 mod processor;
 mod progress;
+mod redis_benchmark;
 mod replica_lag;
 mod replicated;
 mod simulation;
@@ -60,6 +61,7 @@ enum Measurement {
     Application(application::Options),
     Compare(compare::Options),
     CrossCheck(cross_check::Options),
+    RedisBenchmark(redis_benchmark::Options),
     Memory(memory::Options),
     Instructions(instructions::Options),
     Contention(contention::Options),
@@ -96,6 +98,7 @@ const ALL: &[(&str, &str)] = &[
     ("Processor time, throughput and latency", "compare --floor"),
     ("Two worker threads", "compare --threads 2 --without-memcached --only get,set --pipelines 1,16,64"),
     ("Processor time under the load of redis-benchmark", "cross-check"),
+    ("The default tests of redis-benchmark", "redis-benchmark"),
     ("Memory of a key", "memory"),
     ("Instructions and allocations of a request", "instructions"),
     ("Lock conflicts", "contention"),
@@ -135,6 +138,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Application(options) => application::run(options),
         Measurement::Compare(options) => compare::run(options),
         Measurement::CrossCheck(options) => cross_check::run(options),
+        Measurement::RedisBenchmark(options) => redis_benchmark::run(options),
         Measurement::Memory(options) => memory::run(options),
         Measurement::Instructions(options) => instructions::run(options),
         Measurement::Contention(options) => contention::run(options),

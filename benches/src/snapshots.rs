@@ -73,7 +73,11 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         options.valkey.as_ref().map_or(("redis-server", Kind::redis(1)), |it| ("valkey-server", Kind::valkey(it, 1)));
     let savers = [
         Saver { name, kind: peer, file: "dump.rdb" },
-        Saver { name: "Forebay", kind: Kind::Member { binary: forebay_binary()? }, file: "data/snapshot.rdb" },
+        Saver {
+            name: "Forebay",
+            kind: Kind::Member { binary: forebay_binary()?, threads: Some(1) },
+            file: "data/snapshot.rdb",
+        },
     ];
     let progress = Progress::new(savers.len() * (1 + options.rounds));
     let mut filled = Vec::new();
