@@ -215,6 +215,22 @@ impl Topology {
         self.owners[usize::from(slot)] == self.here
     }
 
+    /// The number of slots that this process owns.
+    pub fn count_here(&self) -> usize {
+        self.count_owned_by(self.here)
+    }
+
+    /// True if each slot has an owner, and `accepts` returns true for all owners.
+    pub fn are_all_owners(&self, accepts: impl Fn(&TopologyNode) -> bool) -> bool {
+        let refused = self.nodes.iter().zip(0..).filter(|(node, _)| !accepts(node)).map(|(_, index)| index);
+        refused.chain([NO_OWNER]).all(|index| self.count_owned_by(index) == 0)
+    }
+
+    fn count_owned_by(&self, index: NodeIndex) -> usize {
+        // With a sum as narrow as the indexes, the compiler compares many of them at once.
+        self.owners.iter().fold(0, |count: u16, owner| count.wrapping_add((*owner == index).into())).into()
+    }
+
     fn at(&self, index: NodeIndex) -> Option<&TopologyNode> {
         self.nodes.get(usize::from(index))
     }
@@ -357,6 +373,15 @@ mod tests {
     fn a_lone_node_owns_every_slot() {
         let topology = Topology::solo(node());
         assert!((0..SLOT_COUNT).all(|slot| topology.is_here(slot) && topology.owner_of(slot) == topology.here()));
+        assert_eq!(topology.count_here(), usize::from(SLOT_COUNT));
+        assert!(topology.are_all_owners(|_| true) && !topology.are_all_owners(|_| false));
+    }
+
+    #[test]
+    fn a_slot_without_an_owner_is_not_counted() {
+        let mut topology = Topology::solo(node());
+        topology.owners[7] = NO_OWNER;
+        assert_eq!((topology.count_here(), topology.are_all_owners(|_| true)), (usize::from(SLOT_COUNT) - 1, false));
     }
 
     #[test]

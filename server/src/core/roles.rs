@@ -90,6 +90,11 @@ impl Roles {
         self.unserved.load(Relaxed) == 0
     }
 
+    /// The number of slots that this node serves.
+    pub fn served(&self) -> usize {
+        usize::from(SLOT_COUNT) - self.unserved.load(Relaxed)
+    }
+
     pub fn serves_none(&self) -> bool {
         self.unserved.load(Relaxed) == usize::from(SLOT_COUNT)
     }
@@ -126,10 +131,14 @@ impl Roles {
         serves
     }
 
-    fn set(&self, _locked: &mut Keyspace<'_>, slot: u16, role: Role) {
+    fn set(&self, locked: &mut Keyspace<'_>, slot: u16, role: Role) {
         match (self.get(slot).serves(), role.serves()) {
             (true, false) => drop(self.unserved.fetch_add(1, Relaxed)),
-            (false, true) => drop(self.unserved.fetch_sub(1, Relaxed)),
+            (false, true) => {
+                self.unserved.fetch_sub(1, Relaxed);
+                // A flush drops the mark of a slot that this node does not serve.
+                locked.mark_for_flush(slot);
+            }
             _ => {}
         }
         self.searched[usize::from(slot)].fetch_and(role.serves(), Relaxed);
@@ -193,6 +202,20 @@ mod tests {
             assert_eq!(roles.is_owned_alone(7), role == Role::Owned);
             assert!(roles.is_owned_alone(8));
         }
+    }
+
+    #[test]
+    fn a_flush_visits_a_slot_whose_handover_was_given_up() {
+        let (store, roles) = (Store::new(StoreConfig::default()), Roles::all(Role::Shared));
+        assert!(roles.freeze(&mut store.lock(7, 0), 7));
+        assert_eq!(roles.served(), usize::from(SLOT_COUNT) - 1);
+        roles.assign(&mut store.lock(7, 0), 7, Role::Shared, 2);
+        let mut visited = Vec::new();
+        drop(store.flush_slots(None, &mut |slot, _| {
+            visited.push(slot);
+            false
+        }));
+        assert_eq!(visited, [7]);
     }
 
     #[test]

@@ -188,8 +188,10 @@ impl Engine {
     ) -> Result<Arc<Topology>, CommandError> {
         loop {
             let topology = self.node.topology.load_full();
-            let is_skipped = |slot| skips_lost && topology.epoch() > 0 && topology.is_lost(slot);
-            if (0..SLOT_COUNT).all(|slot| topology.owner_of(slot).is_some_and(may_own) || is_skipped(slot)) {
+            let is_owned_or_lost = |slot| topology.owner_of(slot).is_some_and(may_own) || topology.is_lost(slot);
+            if topology.are_all_owners(may_own)
+                || skips_lost && topology.epoch() > 0 && (0..SLOT_COUNT).all(is_owned_or_lost)
+            {
                 return Ok(topology);
             }
             self.wait_for_epoch_or_fail(topology.epoch() + 1, patience).await?;

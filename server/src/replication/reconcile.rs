@@ -138,6 +138,8 @@ impl Replication {
             }
             log.become_owner(keyspace, slot, listed.owned_since);
             self.update_replicas(&mut log, slot, here, listed, epoch);
+            // A new replica may have entries that this node has never had.
+            keyspace.mark_for_flush(slot);
             let has_replicas = !log.replicas.is_empty();
             log.duty = Duty::Owner { since: listed.owned_since, has_replicas };
         } else if holds {

@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::SlotSet;
 use forebay_store::{Garbage, Key, Keyspace, Store, ValueRef};
 use smallvec::SmallVec;
@@ -140,8 +141,12 @@ impl Replication {
     }
 
     /// Empties a database, or all of them, in the slots that this node owns and for which `serves`
-    /// returns true. Sends this change to the replicas. `serves` is called for every slot, under
-    /// its shard's lock. Returns the records that replicas must process, as [`Self::record`] does.
+    /// returns true. Sends this change to the replicas. `serves` is called under the lock of the
+    /// slot's shard. Returns the records that replicas must process, as [`Self::record`] does.
+    ///
+    /// **Invariant.** *If a replica may have an entry that its owner lacks, the store visits the slot.*
+    /// A removal marks the slot, as do a new replica and the end of a freeze. While this node serves
+    /// the slot, the mark stays until a flush finds that the replicas have all records.
     pub fn flush(&self, store: &Store, db: Option<u16>, serves: &mut dyn FnMut(u16) -> bool) -> (Garbage, Recorded) {
         let (mut replicated, mut awaits_disk) = (SlotSet::new(), false);
         let garbage = store.flush_slots(db, &mut |slot, is_empty| {
@@ -149,7 +154,7 @@ impl Replication {
                 return false;
             }
             // The cache misses of 16,384 logs would take several milliseconds.
-            forebay_store::prefetch_value(self.log(store.flushed_soon_after(slot)));
+            forebay_store::prefetch_value(self.log(store.flushed_soon_after(slot) % SLOT_COUNT));
             let mut log = self.log(slot).lock();
             // A replica with all records has no entry that its owner lacks, except expired ones.
             let is_flushed = log.is_owner() && !(is_empty && log.replicas.iter().all(Replica::has_all));

@@ -35,6 +35,7 @@ mod entry;
 mod entry_ref;
 mod eviction;
 mod expiry;
+mod flush_marks;
 mod garbage;
 mod hash;
 mod integer;

@@ -9,6 +9,7 @@ use crate::database::{CountedEntry, Database, Databases, EntryCounts, INTERNAL_D
 use crate::entry::Entry;
 use crate::eviction::{ClockSweep, Evictable, EvictionScope, Trial};
 use crate::expiry::SlotPass;
+use crate::flush_marks::FlushMarks;
 use crate::garbage::Garbage;
 use crate::key::{HashSeed, Key};
 use crate::loads::Loads;
@@ -51,6 +52,7 @@ pub(crate) struct Shard {
     pub(crate) fields_expired_through: UnixMillis,
     pub(crate) watch: Arc<Watch>,
     pub(crate) watched_keys: WatchedKeys,
+    pub(crate) flush_marks: FlushMarks,
 }
 
 /// Totals over all databases. The entries of [`INTERNAL_DB`] count only for `next_death`, because
@@ -112,6 +114,7 @@ impl Shard {
             fields_expired_through: UnixMillis::MIN,
             watch,
             watched_keys: WatchedKeys::default(),
+            flush_marks: FlushMarks::new(placement.slots_per_shard()),
         }
     }
 
@@ -331,6 +334,7 @@ impl Shard {
     /// As [`Self::remove`]. `slot` is the slot's number within the shard.
     pub(crate) fn remove_at(&mut self, db: u16, slot: usize, place: RecordPlace) -> Entry {
         self.before_removal(db, slot, place);
+        self.flush_marks.insert(slot);
         self.counting(db, |database| database.remove(slot, place))
     }
 
@@ -383,20 +387,31 @@ impl Shard {
         }
     }
 
-    /// For each of the shard's slots, true if it has entries in this database, or in any.
-    pub(crate) fn filled_slots(&self, db: Option<u16>, slots: usize) -> Vec<bool> {
-        let mut filled = vec![false; slots];
-        for (_, database) in self.databases().filter(|(other, _)| db.is_none_or(|db| db == *other)) {
-            for (slot, is_filled) in filled.iter_mut().enumerate() {
-                *is_filled |= !database.table(slot).is_empty();
+    /// The slots that are marked, or have entries in this database, or in any. Removes all marks.
+    pub(crate) fn take_slots_to_flush(&mut self, db: Option<u16>) -> Vec<usize> {
+        for (other, database) in self.databases.iter() {
+            if db.is_none_or(|db| db == other) && database.counts().entries.all > 0 {
+                for slot in (0..database.slots()).filter(|slot| !database.table(*slot).is_empty()) {
+                    self.flush_marks.insert(slot);
+                }
             }
         }
-        filled
+        self.flush_marks.take()
+    }
+
+    /// True if the slot has no entries in this database, or in any.
+    pub(crate) fn is_slot_empty(&self, slot: usize, db: Option<u16>) -> bool {
+        let is_empty = |database: &Database| database.table(slot).is_empty();
+        match db {
+            Some(db) => self.database(db).is_none_or(is_empty),
+            None => self.databases().all(|(_, database)| is_empty(database)),
+        }
     }
 
     /// Takes the entries of a slot from a database that exists.
     pub(crate) fn clear_table(&mut self, db: u16, slot: usize) -> Table<Entry> {
         self.pass.take_if(|pass| pass.is_of(db, slot));
+        self.flush_marks.insert(slot);
         self.counting(db, |database| database.clear(slot))
     }
 

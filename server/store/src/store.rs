@@ -178,16 +178,19 @@ impl Store {
     /// flush is not atomic. The loads in progress for these databases become invalid, even in slots
     /// that are not emptied.
     ///
-    /// `chosen` is called for every slot while the slot's shard is locked. So `chosen` can record
-    /// the flush of the slot in order with the slot's other changes. Its second argument is true if
-    /// there is nothing to remove.
+    /// `chosen` is called for each slot that has entries to remove, or is *marked*. The removal of an
+    /// entry marks its slot, as does [`Keyspace::mark_for_flush`]. The mark stays until `chosen`
+    /// returns false for the slot.
+    ///
+    /// During the call, the slot's shard is locked. So `chosen` can record the flush of the slot in
+    /// order with the slot's other changes. Its second argument is true if there is nothing to remove.
     pub fn flush_slots(&self, db: Option<u16>, chosen: &mut dyn FnMut(u16, bool) -> bool) -> Garbage {
         let mut garbage = Garbage::default();
-        for (number, mut shard) in self.locked_shards().enumerate() {
-            let filled = shard.filled_slots(db, self.placement.slots_per_shard());
-            for (index, is_filled) in filled.into_iter().enumerate() {
-                if chosen(self.placement.slot(number, index), !is_filled) {
+        for mut shard in self.locked_shards() {
+            for index in shard.take_slots_to_flush(db) {
+                if chosen(shard.slot(index), shard.is_slot_empty(index, db)) {
                     shard.clear_slot(index, db, &mut garbage);
+                    shard.flush_marks.insert(index);
                 }
             }
             shard.void_loads(db);
@@ -195,8 +198,8 @@ impl Store {
         garbage
     }
 
-    /// A slot that [`Self::flush_slots`] reaches a few calls after `slot`. The caller can prefetch
-    /// its own data of that slot.
+    /// A slot that [`Self::flush_slots`] reaches a few calls after `slot`, if all slots have entries.
+    /// The caller can prefetch its own data of that slot.
     pub fn flushed_soon_after(&self, slot: u16) -> u16 {
         const CALLS: usize = 4;
         ((usize::from(slot) + CALLS * self.cells.len()) % usize::from(SLOTS)) as u16

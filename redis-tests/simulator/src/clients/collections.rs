@@ -21,8 +21,7 @@ impl Clients {
     pub(super) async fn change_collection(&self, node: &'static str) {
         let (key, field, value) = (rand::random_range(0..3), rand::random_range(0..300), self.next_value());
         let request = match rand::random_range(0..300) {
-            // A flush visits all slots of the store, which has no such feature.
-            0 if !cfg!(feature = "few-slots") => "FLUSHDB".to_owned(),
+            0 => "FLUSHDB".to_owned(),
             1..3 => format!("DEL hash{key} text{key}"),
             3..10 => format!("EXPIRE hash{key} {}", 2 * MARGIN.as_secs()),
             10..20 => format!("SET text{key} {}", self.sized(value)),

@@ -30,7 +30,9 @@ pub fn flush(upkeep: &Upkeep, db: Option<u16>) -> Flushed {
 }
 
 fn flush_own(upkeep: &Upkeep, member: &LocalMember, db: Option<u16>) -> Flushed {
-    let (topology, mut is_settled) = (upkeep.core.topology.load_full(), true);
+    let topology = upkeep.core.topology.load_full();
+    // The flush skips most empty slots, but one of them may be moving, too.
+    let mut is_settled = upkeep.core.roles.served() >= topology.count_here();
     let (garbage, recorded) = member.replication.flush(&upkeep.core.store, db, &mut |slot| {
         let serves = upkeep.core.roles.get(slot).serves();
         is_settled &= serves || !topology.is_here(slot);

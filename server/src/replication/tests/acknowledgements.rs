@@ -137,12 +137,27 @@ fn a_flush_skips_an_empty_slot_only_if_its_replicas_have_all_removals() {
         cluster.settle(&slots()).await;
         let owner = cluster.owner(slot);
         let flush = || owner.replication.flush(&owner.store, None, &mut |_| true).1;
+        assert!(flush().is_empty());
         owner.replication.acknowledged(&owner.execute(0, &[b"set", b"{a}1", b"v"]), 1).await;
         owner.execute(0, &[b"del", b"{a}1"]);
         let recorded = flush();
         assert_eq!((recorded.marks.len(), owner.replication.replicas_with(&recorded)), (1, 0));
         owner.replication.acknowledged(&recorded, 1).await;
         assert!(flush().is_empty());
+    });
+}
+
+#[test]
+fn a_flush_of_an_empty_slot_waits_for_a_new_replica() {
+    run(async {
+        let mut cluster = TestCluster::new(1, 2);
+        cluster.settle(&slots()).await;
+        let owner = cluster.owner(slot_of(b"{a}"));
+        let flush = || owner.replication.flush(&owner.store, None, &mut |_| true).1;
+        assert!(flush().is_empty());
+        cluster.start(1);
+        owner.apply_state(&cluster.state);
+        assert!(!flush().is_empty());
     });
 }
 

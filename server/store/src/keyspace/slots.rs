@@ -169,6 +169,12 @@ impl Keyspace<'_> {
         shard.watch.cleared(slot);
     }
 
+    /// Makes [`Store::flush_slots`](crate::Store::flush_slots) visit the slot even if it is empty.
+    pub fn mark_for_flush(&mut self, slot: u16) {
+        let (number, index) = (self.store.placement().shard(slot), self.store.placement().index(slot));
+        self.shards.get_mut(number).unwrap_or_else(|| not_locked_slot(slot)).flush_marks.insert(index);
+    }
+
     /// A digest of the slot's entries, except entries and hash fields whose deadline is at `horizon`
     /// or before. Two nodes with the same data compute the same digest, even if only one of them
     /// has already removed expired entries. `None` if a limit is exceeded.

@@ -134,6 +134,26 @@ fn clearing_a_slot_keeps_the_entries_of_other_slots() {
 }
 
 #[test]
+fn a_flush_visits_an_empty_slot_after_a_removal_until_it_is_not_chosen() {
+    let store = Store::new(StoreConfig::default());
+    let visited = |is_chosen| {
+        let mut slots = Vec::new();
+        drop(store.flush_slots(Some(0), &mut |slot, is_empty| {
+            slots.push((slot, is_empty));
+            is_chosen
+        }));
+        slots
+    };
+    set(&store, OTHER, 1, 1, b"v", Expiry::None);
+    assert_eq!(visited(true), [], "the entry is in another database");
+    set(&store, SLOT, 0, 1, b"v", Expiry::None);
+    assert_eq!([true, true, false].map(visited), [[(SLOT, false)], [(SLOT, true)], [(SLOT, true)]]);
+    assert_eq!(visited(true), []);
+    store.lock(SLOT, NOW).mark_for_flush(SLOT);
+    assert_eq!(visited(false), [(SLOT, true)]);
+}
+
+#[test]
 fn a_flush_of_slots_empties_only_the_chosen_slots_and_invalidates_their_loads() {
     let store = Store::new(StoreConfig::default());
     let fences = [SLOT, OTHER].map(|slot| {
@@ -145,7 +165,7 @@ fn a_flush_of_slots_empties_only_the_chosen_slots_and_invalidates_their_loads() 
         asked += 1;
         slot == SLOT
     });
-    assert_eq!((garbage.len(), asked, store.len(0)), (1, crate::SLOTS, 1));
+    assert_eq!((garbage.len(), asked, store.len(0)), (1, 2, 1));
     let outcome = store.lock(SLOT, NOW).end_load(&store.key(0, SLOT, b"loaded"), &fences[0]);
     assert_eq!(outcome, crate::FillOutcome::Fenced);
 }
