@@ -12,6 +12,7 @@ mod cross_check;
 mod durable;
 mod endurance;
 mod experiment;
+mod failover;
 mod failure;
 mod floor;
 #[cfg(test)]
@@ -68,6 +69,7 @@ enum Measurement {
     Cluster(cluster::Options),
     HotKeys(hot_keys::Options),
     Replicated(replicated::Options),
+    Failover(failover::Options),
     Messaging(messaging::Options),
     Miss(miss::Options),
     Guest(guest::Options),
@@ -104,6 +106,7 @@ const ALL: &[(&str, &str)] = &[
     ("Lock conflicts", "contention"),
     ("Plain clients of a cluster", "cluster"),
     ("Three nodes and a replicated Valkey", "replicated"),
+    ("A failover under writes", "failover"),
     ("Scripts, pub/sub and streams", "messaging"),
     ("Misses and writes to the database", "miss"),
     ("Large requests, a full memory, and idle servers", "large"),
@@ -145,6 +148,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Cluster(options) => cluster::run(options),
         Measurement::HotKeys(options) => hot_keys::run(options),
         Measurement::Replicated(options) => replicated::run(options),
+        Measurement::Failover(options) => failover::run(options),
         Measurement::Messaging(options) => messaging::run(options),
         Measurement::Guest(options) => guest::run(options),
         Measurement::Miss(options) => miss::run(options),

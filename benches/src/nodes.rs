@@ -96,7 +96,7 @@ impl Nodes {
         self.members.iter().map(|member| member.count(name)).sum()
     }
 
-    fn await_all(&self, condition: impl Fn(&Member) -> bool) -> Result<(), Failure> {
+    pub(crate) fn await_all(&self, condition: impl Fn(&Member) -> bool) -> Result<(), Failure> {
         if progress::within(FORMED, || self.members.iter().all(&condition))? { Ok(()) } else { Err(Failure::NoCluster) }
     }
 }
@@ -119,6 +119,12 @@ impl Member {
     pub(crate) fn count(&self, name: &str) -> Result<u64, Failure> {
         let count = self.field("forebay", name).and_then(|value| value.parse().map_err(io::Error::other));
         count.map_err(Failure::Statistics)
+    }
+
+    /// The epoch of the cluster state that the node has.
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        let info = wire::text(self.direct, "CLUSTER INFO").ok()?;
+        info.lines().find_map(|line| line.strip_prefix("cluster_current_epoch:")?.trim().parse().ok())
     }
 
     fn is_settled(&self) -> bool {

@@ -13,7 +13,8 @@
 //! effects of that time ([`full_sync`]). If an entry changes meanwhile, the change is also sent as
 //! an effect. The effect can arrive before or after the entry, and in both cases the replica ends
 //! with the owner's value. A replica that was complete before keeps its entries until new ones
-//! replace them ([`resync`]).
+//! replace them ([`resync`]). A replica that is only a little behind gets the effects that it has
+//! missed instead ([`catch_up`]).
 //!
 //! A replica ([`replica`]) applies only records of the node that it knows as the slot's owner. It
 //! acknowledges the number of records that it has processed. Before that, it reports each slot
@@ -38,12 +39,15 @@
 //!
 //! Under a lease, a replica answers reads in its owner's place ([`read_leases`]).
 //!
-//! Locks are taken in this order: shard, [`SlotLog`], outbox or another part of a [`Peer`]. A
-//! thread that locks several [`SlotLog`]s locks them in ascending order of their slots.
+//! Locks are taken in this order: shard, [`SlotLog`], outbox or another part of a [`Peer`] or
+//! of the [`backlog`]. A thread that locks several [`SlotLog`]s locks them in ascending order of their slots.
 
 pub mod ack;
 pub mod aof;
+mod applying;
 mod audit;
+mod backlog;
+mod catch_up;
 mod clock_steps;
 pub mod clocks;
 pub mod effect;
@@ -77,6 +81,7 @@ use forebay_store::{Garbage, Key, Keyspace, Store, UnixMillis};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, mpsc, watch};
 
+use crate::base::budget;
 use crate::base::guards::Guards;
 use peer::Peer;
 use read_leases::{GrantedLeases, LeaseTime, ReadableSlots, ReplicaReads};
@@ -105,8 +110,8 @@ pub struct Replication {
     maybe_unsettled: Mutex<SlotSet>,
     /// Notified when a replica may have become complete.
     completed: Notify,
-    /// Notified when this node has a request for the owners: it is short of memory, or wants read
-    /// leases.
+    /// Notified when this node has a request for the owners: it is short of memory, has readers, or
+    /// wants read leases or a new stream.
     has_request: Notify,
     last_stream: AtomicU64,
     /// The number of the latest stream that each peer has opened to this node.
@@ -115,6 +120,13 @@ pub struct Replication {
     pub(crate) sends_pieces: AtomicBool,
     /// True once all nodes can read [`effect::Record::Sync`].
     pub(crate) asks_for_syncs: AtomicBool,
+    /// True if changes that no request awaits may wait for a batch ([`outbox`]).
+    pub(crate) sends_batches: AtomicBool,
+    pub backlog: backlog::Backlog,
+    /// True while this node reads its replicas from its disk.
+    is_loading_copies: AtomicBool,
+    /// The highest [`Peer::lateness`].
+    lateness: AtomicU64,
     /// Notified when a peer has acknowledged a sync.
     has_synced_more: Notify,
     aof: OnceLock<Arc<aof::AppendOnlyLog>>,
@@ -148,6 +160,8 @@ pub struct ReplicationCounts {
     pub recorded: AtomicU64,
     /// Full syncs that were started.
     pub slots_sent: AtomicU64,
+    /// Partial syncs that were sent.
+    pub caught_up: AtomicU64,
     /// The parts in which full syncs were sent.
     pub sync_steps: AtomicU64,
     /// Records that the replicas on this node have applied.
@@ -244,6 +258,10 @@ impl Default for Replication {
             latest_streams: Mutex::default(),
             sends_pieces: AtomicBool::new(false),
             asks_for_syncs: AtomicBool::new(false),
+            sends_batches: AtomicBool::new(false),
+            backlog: backlog::Backlog::default(),
+            is_loading_copies: AtomicBool::new(false),
+            lateness: AtomicU64::new(0),
             has_synced_more: Notify::new(),
             aof: OnceLock::new(),
             superseded_bytes: AtomicU64::new(0),
@@ -261,7 +279,11 @@ impl Default for Replication {
 impl Replication {
     /// Counts a client as a reader of this node's replicas, until the result is dropped.
     pub fn add_reader(&self) -> ReplicaReader {
-        ReplicaReader { _counted: Arc::clone(&self.readers) }
+        let (is_first, reader) = (!self.has_readers(), ReplicaReader { _counted: Arc::clone(&self.readers) });
+        if is_first {
+            self.has_request.notify_waiters();
+        }
+        reader
     }
 
     /// Reports [`Host::shortage`] to the owners, even if they send no records at present.
@@ -290,8 +312,9 @@ impl Replication {
         self.peers.read().values().map(|peer| peer.outbox.queued()).sum()
     }
 
-    /// Drops the records for peers that are far behind, because memory is short.
+    /// Drops most of the backlog, and the records for peers that are far behind, because memory is short.
     pub fn give_way(&self) {
+        self.backlog.trim(budget::BACKLOG.reduced());
         for peer in self.peers.read().values() {
             peer.outbox.give_way();
         }
@@ -311,7 +334,7 @@ impl Replication {
     /// over. `None` if this node did not have all of the former owner's data, or has changed the
     /// slot since.
     pub fn inherited_from(&self, slot: u16) -> Option<u64> {
-        self.log(slot).lock().inherited
+        self.log(slot).lock().inherited()
     }
 
     /// True if this node's data of the slot was complete at some time since the node was assigned

@@ -23,7 +23,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use futures_util::task::AtomicWaker;
@@ -42,7 +42,7 @@ thread_local! {
     static POLLS_LEFT: Cell<usize> = const { Cell::new(0) };
     /// True if this thread is a worker that will call [`end_round`] soon.
     static IS_IN_ROUND: Cell<bool> = const { Cell::new(false) };
-    static DEFERRED: RefCell<Vec<Waker>> = const { RefCell::new(Vec::new()) };
+    static DEFERRED: RefCell<Vec<Deferred>> = const { RefCell::new(Vec::new()) };
     static PHASE: Cell<Phase> = const { Cell::new(Phase::Outside) };
     /// True if [`COLLECTED`] may have tasks. It is read for each reply, and is cheaper than the
     /// list.
@@ -59,6 +59,15 @@ enum Phase {
     Polling,
     /// The task that is being polled has called [`go_home`].
     GoingHome,
+}
+
+/// A wake-up for the end of a round.
+struct Deferred {
+    waker: Waker,
+    /// Rounds that end before this time leave it to a later one.
+    not_before: Option<Instant>,
+    /// True if it is the only wake-up so far of a quiet round, which ignores `not_before`.
+    is_lone: bool,
 }
 
 struct Task {
@@ -80,26 +89,36 @@ pub fn task(future: impl Future<Output = ()> + Send + 'static) -> impl Future<Ou
 }
 
 /// Begins a round of this worker thread. It collects tasks only if it `has_time`. The thread must
-/// call [`run`] and [`end_round`] before it sleeps.
+/// call [`run`] and [`end_round`] before it sleeps, and must respect [`longest_sleep`].
 #[inline]
 pub fn begin_round(has_time: bool) {
     IS_IN_ROUND.set(true);
     POLLS_LEFT.set(if has_time { POLLS_PER_ROUND } else { 0 });
 }
 
-/// Runs the deferred tasks. The caller must not hold a lock.
+/// Runs the deferred tasks that are due. The caller must not hold a lock.
 #[inline]
 pub fn end_round() {
-    while let Some(waker) = DEFERRED.with_borrow_mut(Vec::pop) {
-        run_now(|| waker.wake());
-    }
+    let mut now = None;
+    run_deferred(|it| it.is_lone || it.not_before.is_none_or(|at| at <= *now.get_or_insert_with(Instant::now)));
+}
+
+/// Runs all deferred tasks, before work that may take long. The caller must not hold a lock.
+pub fn flush() {
+    run_deferred(|_| true);
+}
+
+/// The longest time that this worker may sleep. The system's event queue counts in milliseconds.
+#[inline]
+pub fn longest_sleep() -> Option<Duration> {
+    DEFERRED.with_borrow_mut(|deferred| (!deferred.is_empty()).then_some(Duration::from_millis(1)))
 }
 
 /// Leaves all tasks to their own threads until the next round, because this one is stuck or exits.
 pub fn abandon_round() {
     IS_IN_ROUND.set(false);
     POLLS_LEFT.set(0);
-    end_round();
+    flush();
     release();
 }
 
@@ -110,11 +129,26 @@ pub fn defer(waker: &Waker) {
     if !IS_IN_ROUND.get() {
         return waker.wake_by_ref();
     }
-    DEFERRED.with_borrow_mut(|deferred| {
-        if !deferred.iter().any(|known| known.data() == waker.data()) {
-            deferred.push(waker.clone());
+    DEFERRED.with_borrow_mut(|deferred| match deferred.iter_mut().find(|it| it.waker.data() == waker.data()) {
+        Some(known) => known.not_before = None,
+        None => deferred.push(Deferred { waker: waker.clone(), not_before: None, is_lone: false }),
+    });
+}
+
+/// As [`defer`], for the first round that ends after `at`. With `is_prompt`, the only such call of a quiet round
+/// does not wait for that time. Returns false and does nothing if this thread is not a worker.
+#[inline]
+pub fn defer_until(waker: &Waker, at: Instant, is_prompt: bool) -> bool {
+    if !IS_IN_ROUND.get() {
+        return false;
+    }
+    DEFERRED.with_borrow_mut(|deferred| match deferred.iter_mut().find(|it| it.waker.data() == waker.data()) {
+        Some(known) => (known.not_before, known.is_lone) = (known.not_before.and(Some(at)), false),
+        None => {
+            deferred.push(Deferred { waker: waker.clone(), not_before: Some(at), is_lone: is_prompt && has_time() })
         }
     });
+    true
 }
 
 /// Calls `wake`. A worker runs the woken tasks at once, even if it is busy. The caller must not
@@ -174,6 +208,14 @@ pub async fn go_home() {
         }
     })
     .await;
+}
+
+#[inline]
+fn run_deferred(mut is_due: impl FnMut(&Deferred) -> bool) {
+    let mut take = |all: &mut Vec<Deferred>| all.iter().position(&mut is_due).map(|at| all.swap_remove(at));
+    while let Some(due) = DEFERRED.with_borrow_mut(&mut take) {
+        run_now(|| due.waker.wake());
+    }
 }
 
 fn run_collected() {
@@ -341,6 +383,22 @@ mod tests {
             assert_eq!(wakes.0.load(Relaxed), 0);
             end();
             assert_eq!(wakes.0.load(Relaxed), 1);
+        }
+    }
+
+    #[test]
+    fn a_wake_up_waits_for_its_time_unless_it_is_lone_and_prompt() {
+        let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
+        let cases = [(true, 1, later, true), (true, 2, later, false), (false, 1, later, false), (false, 2, now, true)];
+        for (is_quiet, calls, at, is_woken) in cases {
+            let wakes = Arc::<Wakes>::default();
+            let waker = Waker::from(Arc::clone(&wakes));
+            begin_round(is_quiet);
+            assert!((0..calls).all(|_| defer_until(&waker, at, true)));
+            end_round();
+            assert_eq!((wakes.0.load(Relaxed) == 1, longest_sleep().is_none()), (is_woken, is_woken));
+            abandon_round();
+            assert!(wakes.0.load(Relaxed) == 1 && !defer_until(&waker, at, true));
         }
     }
 

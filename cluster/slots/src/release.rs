@@ -58,6 +58,8 @@ pub mod levels {
     pub const STAND_INS: Release = Release::new(0, 15);
     /// Replicas acknowledge syncs of their append-only logs, and a failover may wait for these logs.
     pub const APPEND_ONLY_LOG: Release = Release::new(0, 15);
+    /// Replicas that are behind catch up from a backlog, so owners may send their changes in batches.
+    pub const BACKLOG: Release = Release::new(0, 15);
 }
 
 impl Release {

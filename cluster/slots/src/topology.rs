@@ -220,6 +220,10 @@ impl Topology {
         self.count_owned_by(self.here)
     }
 
+    pub fn owns_any(&self, number: NodeNumber) -> bool {
+        index_of(&self.nodes, number).is_some_and(|index| self.count_owned_by(index) > 0)
+    }
+
     /// True if each slot has an owner, and `accepts` returns true for all owners.
     pub fn are_all_owners(&self, accepts: impl Fn(&TopologyNode) -> bool) -> bool {
         let refused = self.nodes.iter().zip(0..).filter(|(node, _)| !accepts(node)).map(|(_, index)| index);

@@ -116,6 +116,7 @@ impl Clients {
             self.check_write_behind(faults).await;
         }
         self.check_copies().await;
+        self.check_batches().await;
     }
 
     async fn send(&self, request: Request) {

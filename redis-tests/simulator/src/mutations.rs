@@ -10,6 +10,8 @@ use crate::scenes::Scene;
 
 const STALE_ROW: &[&str] = &["a read of item"];
 const STALE_READ: &[&str] = &["a read of item", "not linearizable", "after its expiry"];
+const DIVERGED: &[&str] =
+    &["copies of slot", "had diverged", "not linearizable", "has lost", "only a part", "a read of item"];
 
 /// A replica serves a row that has expired at the owner, and that the owner has loaded again.
 const EXPIRED_ROW: &str = "after a read or a FOREBAY.SYNC has shown";
@@ -25,7 +27,7 @@ pub(crate) struct Mutation {
     symptoms: &'static [&'static str],
 }
 
-pub(crate) static MUTATIONS: [Mutation; 21] = [
+pub(crate) static MUTATIONS: [Mutation; 23] = [
     Mutation::new(Guard::Drop, &[Scene::ChangedRow], STALE_ROW, keeps_rows),
     Mutation::new(Guard::Changes, &[Scene::OvertakenLoad], STALE_ROW, keeps_rows),
     Mutation::new(Guard::Floor, &[Scene::ForgottenChange], STALE_ROW, |plan| {
@@ -74,6 +76,12 @@ pub(crate) static MUTATIONS: [Mutation; 21] = [
     }),
     Mutation::new(Guard::CommitPoints, &[Scene::TornLog], &["only a part"], |plan| {
         plan.appendfsync.is_some() && plan.is_together && plan.copies > 1 && has(plan, &[PowerLosses, Blackout])
+    }),
+    Mutation::new(Guard::Histories, &[Scene::DivergedLog], DIVERGED, |plan| {
+        plan.appendfsync.is_some() && plan.copies > 2 && has(plan, &[Kill, PowerLoss, PowerLosses])
+    }),
+    Mutation::new(Guard::Batches, &[Scene::LastBatch], &["the last batch"], |plan| {
+        plan.copies > 2 && plan.min_acks == 1
     }),
 ];
 

@@ -1,6 +1,7 @@
 //! Scripts in place of random faults. A seed means another run after each change of the product, so
 //! each guard, and each bug that a seed has found, gets a scene. The checks are those of any run.
 
+mod backlog;
 mod disks;
 mod fences;
 mod owners;
@@ -63,6 +64,14 @@ pub(crate) enum Scene {
     TwoPowerLosses,
     /// All nodes lose their power while a replica has got only one slot of a transaction
     TornLog,
+    /// The owner dies while a replica is behind, which then needs no full sync
+    LaggingReplica,
+    /// Nodes restart from their logs, one at a time, and need no full sync
+    RestartFromLog,
+    /// An owner restarts with a change in its log that its successor has never had
+    DivergedLog,
+    /// No further change follows one that waits for a batch
+    LastBatch,
     /// A cached row changes
     ChangedRow,
     /// A row changes while the reply to its load is under way
@@ -126,6 +135,8 @@ impl Scene {
                 Plan { appendfsync: Some("always"), min_acks: 2, ..Plan::plain() }
             }
             Scene::TornLog => Plan { appendfsync: Some("no"), ..Plan::plain() },
+            Scene::LaggingReplica | Scene::LastBatch => Plan::plain(),
+            Scene::RestartFromLog | Scene::DivergedLog => Plan { appendfsync: Some("always"), ..Plan::plain() },
             Scene::LateRead => Plan { copies: 1, ..plan },
             Scene::ClockStep | Scene::SlowReplica | Scene::Claim | Scene::FormerLeader => plan,
             Scene::Journals => Plan { gives_up_copies: true, ..plan },
@@ -173,6 +184,10 @@ impl Scene {
             Scene::Blackout => disks::blackout(world, clients, faults).await,
             Scene::TwoPowerLosses => disks::two_power_losses(world, clients, faults).await,
             Scene::TornLog => disks::torn_log(world, clients, faults).await,
+            Scene::LaggingReplica => backlog::lagging_replica(world, clients, faults).await,
+            Scene::RestartFromLog => backlog::restart_from_log(world, clients, faults).await,
+            Scene::DivergedLog => backlog::diverged_log(world, clients, faults).await,
+            Scene::LastBatch => clients.check_batches().await,
             Scene::LateRead => late_read(world, faults).await,
             Scene::ClockStep => clock_step(world, faults).await,
             Scene::ClockLeap => clock_leap(world, clients, faults).await,

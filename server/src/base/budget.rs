@@ -34,6 +34,9 @@ pub const PENDING_WRITES: Budget = Budget(16);
 /// Each queue of changes or messages, and the table of tracked keys.
 pub const QUEUE: Budget = Budget(16);
 
+/// The latest changes of the node's own slots, and those of its replicas, for partial syncs.
+pub const BACKLOG: Budget = Budget(128);
+
 /// The replies to one pipeline that another node has forwarded.
 pub const FORWARDED_REPLIES: Budget = Budget(256);
 

@@ -4,7 +4,7 @@
 //!
 //! Only `DEBUG GUARD` sets them, and it needs `--enable-debug-command`.
 
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_feed::RuleKind;
@@ -81,11 +81,16 @@ pub enum Guard {
     Syncs,
     /// With the placement `together`, a replica's log counts only where it has all slots.
     CommitPoints,
+    /// A replica catches up only from a position that its owner has passed, and restored data only if its
+    /// digest is the owner's.
+    Histories,
+    /// Changes that wait for a batch leave in time, even if no further change follows.
+    Batches,
 }
 
 impl Guard {
     /// All guards.
-    pub const ALL: [Guard; 31] = [
+    pub const ALL: [Guard; 33] = [
         Guard::Drop,
         Guard::Changes,
         Guard::Floor,
@@ -117,6 +122,8 @@ impl Guard {
         Guard::Horizon,
         Guard::Syncs,
         Guard::CommitPoints,
+        Guard::Histories,
+        Guard::Batches,
     ];
 
     /// The guard's name in `DEBUG GUARD`.
@@ -153,6 +160,8 @@ impl Guard {
             Guard::Horizon => "horizon",
             Guard::Syncs => "syncs",
             Guard::CommitPoints => "commit-points",
+            Guard::Histories => "histories",
+            Guard::Batches => "batches",
         }
     }
 
@@ -172,7 +181,7 @@ impl Guard {
 
 /// The guards that are off. Only tests switch guards off.
 #[derive(Debug, Default)]
-pub struct Guards(AtomicU32);
+pub struct Guards(AtomicU64);
 
 impl Guards {
     /// True if the guard is on.

@@ -53,14 +53,17 @@ impl Engine {
         patience: &mut Patience,
     ) -> Result<(), CommandError> {
         let writes = self.resolved(args).spec.flags.contains(Flags::WRITE);
-        let mut is_begun = false;
+        let (is_flush, mut is_begun) = (writes && self.resolved(args).covers_all_slots(), false);
         // The nodes' own commands concern loaded entries and epochs, and lost slots have neither.
         let skips_lost = self.resolved(args).is_internal();
         let error = |error, is_begun| if is_begun { unsure::after_a_part(error, unsure::SOME_NODES) } else { error };
         loop {
             let topology =
                 self.topology_with_owners(skips_lost, patience).await.map_err(|down| error(down, is_begun))?;
-            let members: Vec<_> = topology.nodes().iter().filter(|member| may_own(member)).collect();
+            // A node without slots has nothing to flush. But this node's part also informs its tracking clients.
+            let has_part =
+                |it: &&Member| !is_flush || topology.owns_any(it.number) || topology.number_here() == Some(it.number);
+            let members: Vec<_> = topology.nodes().iter().filter(|member| may_own(member)).filter(has_part).collect();
             match self.run_on_members(session, args, reply.protocol(), &topology, &members).await? {
                 Parts::Answered(parts) => {
                     let mut merged = Merged::of(merge, 0);

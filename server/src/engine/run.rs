@@ -149,7 +149,7 @@ impl Engine {
         let Request { command, args, .. } = *request;
         if command.spec.everywhere.is_some() {
             // A command about all keys can take seconds. The round's changes so far must not wait.
-            inline::end_round();
+            inline::flush();
         }
         let flow = handler(&mut Call { command, args, keys: &[], session, reply, node: &self.node, now });
         // A read without keys, such as SCAN, may show the change of any key.

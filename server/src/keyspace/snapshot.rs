@@ -13,12 +13,13 @@
 //! With `appendonly`, the [log](crate::replication::aof) continues the snapshot, and each save compacts it.
 //!
 //! A member saves each slot of which it has all data, as owner or replica, with the slot's position.
-//! It reads its file only for *lost* slots ([`crate::keyspace::snapshot::restore`]).
+//! It reads its file for *lost* slots ([`crate::keyspace::snapshot::restore`]), and with a log also for its
+//! replicas.
 //!
 //! **Invariant.** *A snapshot replaces no data that a running node has.*
 //!
 //! 1. A slot is lost only when the agreed state lists neither an owner nor a replica for it.
-//! 2. A node that has loaded a slot drops it as soon as another node owns the slot.
+//! 2. As soon as another node owns the slot, the loaded data is only the beginning of a new replica.
 //!
 //! **Invariant.** *After an orderly end of all nodes, nothing is lost.*
 //!
@@ -54,7 +55,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::files::DiskSpace;
-use forebay_cluster::state::{ClusterId, Position};
+use forebay_cluster::state::{ClusterId, Position, SlotSet};
 use forebay_origin::{GroupConfig, Groups, KeyKind, Origin, WriteStrategy};
 use forebay_store::{KEPT, Key, Keyspace, LentEntry, UnixMillis};
 use parking_lot::Mutex;
@@ -112,6 +113,8 @@ pub struct Snapshots {
     damaged: AtomicU64,
     /// The names of loaded keys that the file had, the most used first, until they are loaded again.
     names: Mutex<Vec<Bytes>>,
+    /// The slots that this node loads as a replica, until that has ended ([`load::load_copies`]).
+    reserved_copies: Mutex<Option<SlotSet>>,
 }
 
 /// The first records of a snapshot, which say whose data it has.
@@ -213,6 +216,7 @@ impl Snapshots {
             expired_keys: AtomicU64::new(0),
             damaged: AtomicU64::new(0),
             names: Mutex::default(),
+            reserved_copies: Mutex::default(),
         }
     }
 
@@ -269,8 +273,9 @@ impl Snapshots {
         self.file.lock().is_some()
     }
 
+    /// True while this node loads slots that no other node serves.
     pub fn is_loading(&self) -> bool {
-        self.core.gates.is_restoring.load(Relaxed)
+        self.core.gates.is_restoring.load(Relaxed) && self.reserved_copies.lock().is_none()
     }
 
     /// The files with damaged content that this node has kept aside.

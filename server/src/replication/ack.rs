@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use super::Replication;
+use super::outbox::Delivery;
 use super::peer::Peer;
 use super::slot_log::{Replica, SlotLog};
 
@@ -315,7 +316,7 @@ impl Replication {
     /// that does not respond is waited for as long as the cluster counts it as in sync, so the
     /// caller sets a time limit.
     pub async fn held_by_all(&self, recorded: &Recorded) -> bool {
-        self.ask_peers(recorded);
+        self.ask_peers(recorded, |_| Delivery::Urgent);
         let wake = Arc::new(Notify::new());
         for mark in &recorded.marks {
             loop {
@@ -323,7 +324,7 @@ impl Replication {
                     MarkState::Held => break,
                     MarkState::Lost => return false,
                     MarkState::Pending => {
-                        self.wake_after(mark, &wake);
+                        self.wake_after(mark, &wake, Delivery::Urgent);
                         // A change of the cluster state does not wake this task, so the state is
                         // checked again from time to time.
                         let _heard = tokio::time::timeout(RECHECK_INTERVAL, wake.notified()).await;
@@ -339,30 +340,36 @@ impl Replication {
     /// owner may lack the records. If there are fewer replicas, it never returns, so the caller
     /// sets a time limit.
     pub async fn acknowledged(&self, recorded: &Recorded, wanted: usize) -> bool {
-        self.ask_peers(recorded);
         if wanted == 0 || recorded.is_empty() {
+            self.ask_peers(recorded, |_| Delivery::Urgent);
             return true;
         }
         let (wake, mut marks) = (Arc::new(Notify::new()), recorded.marks.clone());
         marks.sort_unstable_by_key(|mark| mark.slot);
         let slots = || marks.chunk_by(|one, next| one.slot == next.slot);
+        let prompt = self.prompt_peers(slots(), wanted);
+        let delivery = |peer| if prompt.contains(&peer) { Delivery::Urgent } else { self.usual_delivery() };
+        self.ask_peers(recorded, delivery);
         // Peers process their records in order. So after the latest one, the others rarely wait.
         let latest = slots().max_by_key(|of_slot| of_slot.iter().map(|mark| mark.ticket).max());
-        let mut awaited = None;
+        let (mut awaited, mut has_waited) = (None, false);
         loop {
             let mut counts = latest.into_iter().chain(slots()).map(|of_slot| (of_slot, self.count_in_slot(of_slot)));
             match counts.find(|(_, held)| *held < Some(wanted)) {
-                None => return true,
+                None => {
+                    self.note_late(latest.filter(|_| has_waited).unwrap_or_default(), &prompt);
+                    return true;
+                }
                 Some((_, None)) => return false,
                 // The next pass finds an acknowledgement that has come before this.
                 Some((of_slot, _)) if awaited.replace(of_slot[0].slot) != Some(of_slot[0].slot) => {
-                    of_slot.iter().for_each(|mark| self.wake_after(mark, &wake));
+                    of_slot.iter().for_each(|mark| self.wake_after(mark, &wake, delivery(mark.peer)));
                 }
                 Some(_) => {
                     // A change of the cluster state does not wake this task, so the state is
                     // checked again from time to time.
                     let _heard = tokio::time::timeout(RECHECK_INTERVAL, wake.notified()).await;
-                    awaited = None;
+                    (awaited, has_waited) = (None, true);
                 }
             }
         }
@@ -441,9 +448,34 @@ impl Replication {
         self.log(slot).lock().replica(peer).is_some_and(|replica| replica.has_processed(0))
     }
 
+    /// The peers that a request expects its acknowledgements from: the `wanted` first ones of each slot. The
+    /// others answer after their next batch, so a late peer delays requests only until then.
+    fn prompt_peers<'m>(&self, slots: impl Iterator<Item = &'m [Mark]>, wanted: usize) -> SmallVec<[NodeNumber; 4]> {
+        let mut ranks: SmallVec<[_; 8]> = self.peers.read().values().map(|peer| peer.rank()).collect();
+        ranks.sort_unstable();
+        let mut prompt = SmallVec::new();
+        for of_slot in slots {
+            let is_sent = |peer: &NodeNumber| of_slot.iter().any(|mark| mark.peer == *peer && mark.ticket > 0);
+            for peer in ranks.iter().map(|(_, peer)| *peer).filter(is_sent).take(wanted) {
+                if !prompt.contains(&peer) {
+                    prompt.push(peer);
+                }
+            }
+        }
+        prompt
+    }
+
+    /// Ranks the prompt peers last that others have overtaken, or whose replicas do not count.
+    fn note_late(&self, of_slot: &[Mark], prompt: &[NodeNumber]) {
+        let is_late = |mark: &&Mark| prompt.contains(&mark.peer) && !self.is_held(mark);
+        for peer in of_slot.iter().filter(is_late).filter_map(|mark| self.peer(mark.peer)) {
+            peer.lateness.store(self.lateness.fetch_add(1, Relaxed) + 1, Relaxed);
+        }
+    }
+
     /// Asks all peers for their acknowledgements at once, although a request waits for one at a
     /// time.
-    fn ask_peers(&self, recorded: &Recorded) {
+    fn ask_peers(&self, recorded: &Recorded, delivery: impl Fn(NodeNumber) -> Delivery) {
         if recorded.is_empty() {
             return;
         }
@@ -451,7 +483,7 @@ impl Replication {
             if let Some(last) =
                 recorded.marks.iter().filter(|mark| mark.peer == peer.number).map(|mark| mark.ticket).max()
             {
-                peer.outbox.await_acknowledgement(last);
+                peer.outbox.await_delivery(last, delivery(peer.number));
             }
         }
     }
@@ -475,7 +507,7 @@ impl Replication {
 
     /// Notifies `wake` after the peer's next message, or after a later one if the peer needs more
     /// time to process the marked record.
-    fn wake_after(&self, mark: &Mark, wake: &Arc<Notify>) {
+    fn wake_after(&self, mark: &Mark, wake: &Arc<Notify>, delivery: Delivery) {
         if self.is_held(mark) {
             return;
         }
@@ -489,7 +521,7 @@ impl Replication {
                 .filter(|record| peer.processed() < *record);
             drop(log);
             // If there is no record to wait for, check again after the peer's next message.
-            peer.wake_after(record.unwrap_or_else(|| peer.processed() + 1), wake);
+            peer.wake_after_delivery(record.unwrap_or_else(|| peer.processed() + 1), wake, delivery);
         }
     }
 }

@@ -25,14 +25,15 @@ const TURN: Duration = Duration::from_millis(2);
 /// values or many keys with the same hash tag. All slots exceed them if the cluster has far more
 /// than 67 million keys or 16 GiB of values. Replicas of such slots still check the sequence
 /// numbers of effects, and the size of a value after each command.
-const LIMITS: DigestLimits = DigestLimits { items: 4096, bytes: 1024 * 1024 };
+pub(super) const LIMITS: DigestLimits = DigestLimits { items: 4096, bytes: 1024 * 1024 };
 
 /// Entries that expire within this time, in milliseconds, are not compared. The nodes' clocks
 /// differ slightly, so one node may remove such an entry before another.
 const MARGIN: UnixMillis = 60_000;
 
 impl Replication {
-    /// Sends digests of all slots of this node, a few at a time, and this node's time. Never returns.
+    /// Sends digests of all slots of this node, a few at a time, and this node's time. Also frees old
+    /// effects of the backlog. Never returns.
     pub async fn audit(&self, host: &dyn Host) {
         let at_once = u64::from(SLOT_COUNT).div_ceil(ROUND.as_secs() / PERIOD.as_secs());
         let (mut ticks, mut slots) = (beat::every(PERIOD), (0..SLOT_COUNT).cycle());
@@ -42,6 +43,7 @@ impl Replication {
                 self.clocks.send(peer, host.now());
             }
             let mut began = Instant::now();
+            self.backlog.expire(began);
             for slot in slots.by_ref().take(at_once as usize) {
                 self.audit_slot(host, slot);
                 if began.elapsed() >= TURN {

@@ -24,10 +24,14 @@ use forebay_cluster::state::Position;
 use forebay_store::{EvictionScope, UnixMillis};
 use smallvec::SmallVec;
 
+use super::frames::whole_records;
 use reader::FieldReader;
 
 /// Bytes of the length before each record.
 pub(super) const LENGTH: usize = 4;
+
+/// Bytes of a record's kind and slot.
+const HEAD: usize = 3;
 
 /// A longer record is neither sent nor accepted. An entry of that size is not replicated.
 pub(super) const MAX_RECORD: usize = 1 << 31;
@@ -44,12 +48,15 @@ pub enum Record<'r> {
     /// A full sync begins. A replica that was never complete removes its entries. A replica that
     /// was complete keeps each entry until the new one arrives.
     Begin { slot: u16, assigned_at: u64, position: Position },
+    /// A partial sync begins at the replica's `position` ([`super::catch_up`]). The owner has taken the
+    /// slot over in epoch `since`. This is the answer to [`ReplicaReply::Behind`].
+    Continue { slot: u16, since: u64, position: Position },
     /// A part of the next `Entry` ([`super::huge`]). Only nodes since version 0.11 can read this.
     Piece { slot: u16, db: u16, key: &'r [u8], piece: &'r [u8] },
     /// One entry of a full sync. `entry` is empty after pieces.
     Entry { slot: u16, db: u16, key: &'r [u8], entry: &'r [u8] },
-    /// The full sync is complete: with the effects sent in between, the replica has the owner's
-    /// data.
+    /// The full or partial sync is complete: with the effects sent in between, the replica has the
+    /// owner's data.
     End { slot: u16, position: Position },
     /// A change of the slot.
     Effect { slot: u16, sequence: u64, effect: Effect<'r> },
@@ -112,6 +119,9 @@ pub enum ReplicaReply {
     Processed { records: u64, has_readers: bool, shortage: Option<Shortage> },
     /// The replica's data of the slot differs from the owner's: it requests a full sync.
     Diverged { slot: u16 },
+    /// The replica requests a partial sync, after the `Follow` with this record number. Only nodes since
+    /// version 0.15 can read this.
+    Behind { slot: u16, record: u64, lag: Lag },
     /// The receiving node has refused the record of this number. The records of a stream are
     /// numbered from 1. As far as the receiving node knows, the sender does not own the slot, or
     /// the receiving node has no replica of it.
@@ -128,6 +138,14 @@ pub enum ReplicaReply {
     /// The replica's disk has the first `records` records of the stream. `None` if it has no log, which
     /// is sent as 0 in the place of the slot.
     Synced { records: Option<u64> },
+}
+
+/// The data of a replica that requests a partial sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lag {
+    pub position: Position,
+    /// The data comes from a disk, or from before its node was declared down.
+    pub is_restored: bool,
 }
 
 /// A replica's request to the owner to evict entries, because the replica's node is short of
@@ -190,10 +208,12 @@ enum Kind {
     Clock = 21,
     Piece = 22,
     Sync = 23,
+    Continue = 24,
+    Behind = 25,
 }
 
 impl Kind {
-    const ALL: [Kind; 24] = [
+    const ALL: [Kind; 26] = [
         Kind::Follow,
         Kind::Begin,
         Kind::Entry,
@@ -218,6 +238,8 @@ impl Kind {
         Kind::Clock,
         Kind::Piece,
         Kind::Sync,
+        Kind::Continue,
+        Kind::Behind,
     ];
 }
 
@@ -327,6 +349,7 @@ impl<'r> Record<'r> {
             | Record::Resume { slot }
             | Record::Follow { slot, .. }
             | Record::Begin { slot, .. }
+            | Record::Continue { slot, .. }
             | Record::Entry { slot, .. }
             | Record::Piece { slot, .. }
             | Record::End { slot, .. }
@@ -371,6 +394,9 @@ impl<'r> Record<'r> {
             }
             Record::Begin { slot, assigned_at, position } => {
                 Writer::new(out, Kind::Begin, *slot).number(*assigned_at).position(*position)
+            }
+            Record::Continue { slot, since, position } => {
+                Writer::new(out, Kind::Continue, *slot).number(*since).position(*position)
             }
             Record::Entry { slot, db, key, entry } => {
                 Writer::new(out, Kind::Entry, *slot).number(u64::from(*db)).bytes(key).rest(entry)
@@ -419,6 +445,7 @@ impl<'r> Record<'r> {
                 position: reader.position()?,
             },
             Kind::Begin => Record::Begin { slot, assigned_at: reader.number()?, position: reader.position()? },
+            Kind::Continue => Record::Continue { slot, since: reader.number()?, position: reader.position()? },
             Kind::Entry => Record::Entry { slot, db: reader.db()?, key: reader.bytes()?, entry: reader.rest() },
             Kind::Piece => Record::Piece { slot, db: reader.db()?, key: reader.bytes()?, piece: reader.rest() },
             Kind::End => Record::End { slot, position: reader.position()? },
@@ -441,7 +468,13 @@ impl<'r> Record<'r> {
                 let (lasts, owners_time) = (Duration::from_millis(reader.number()?), reader.time()?);
                 Record::Lease { terms: LeaseTerms { lasts, owners_time, has_current_reads: slot != 0 } }
             }
-            Kind::Processed | Kind::Diverged | Kind::Refused | Kind::Want | Kind::Return | Kind::Renew => {
+            Kind::Processed
+            | Kind::Diverged
+            | Kind::Behind
+            | Kind::Refused
+            | Kind::Want
+            | Kind::Return
+            | Kind::Renew => {
                 return Err(MalformedRecord);
             }
         };
@@ -455,6 +488,18 @@ impl<'r> Record<'r> {
         let (Kind::Put | Kind::Remove, mut reader) = FieldReader::new(bytes).ok()? else { return None };
         let (slot, _sequence) = (reader.slot().ok()?, reader.number().ok()?);
         Some((slot, reader.db().ok()?, reader.bytes().ok()?))
+    }
+
+    /// The slot and the sequence number of a [`Record::Effect`].
+    pub(super) fn place_of(bytes: &[u8]) -> Option<(u16, u64)> {
+        let (_, mut reader) = FieldReader::new(bytes).ok()?;
+        Some((reader.slot().ok()?, reader.number().ok()?))
+    }
+
+    /// The encoded record of each slot. `bytes` is this record.
+    pub(super) fn encoded_parts<'b>(&self, bytes: &'b [u8]) -> impl Iterator<Item = &'b [u8]> + use<'b> {
+        let is_joint = matches!(self, Record::Joint { .. });
+        (!is_joint).then_some(bytes).into_iter().chain(whole_records(if is_joint { &bytes[HEAD..] } else { &[] }))
     }
 
     /// The slot of a record, if it is a [`Record::Begin`].
@@ -581,6 +626,10 @@ impl ReplicaReply {
                 Writer::new(out, Kind::Processed, bits).number(records)
             }
             ReplicaReply::Diverged { slot } => Writer::new(out, Kind::Diverged, slot),
+            ReplicaReply::Behind { slot, record, lag } => Writer::new(out, Kind::Behind, slot)
+                .number(record)
+                .position(lag.position)
+                .number(lag.is_restored.into()),
             ReplicaReply::Refused { slot, record } => Writer::new(out, Kind::Refused, slot).number(record),
             ReplicaReply::Want { slot } => Writer::new(out, Kind::Want, slot),
             ReplicaReply::Return { slot } => Writer::new(out, Kind::Return, slot),
@@ -605,6 +654,11 @@ impl ReplicaReply {
                 shortage: Shortage::from_bits(slot >> 1),
             },
             Kind::Diverged => ReplicaReply::Diverged { slot },
+            Kind::Behind => ReplicaReply::Behind {
+                slot,
+                record: reader.number()?,
+                lag: Lag { position: reader.position()?, is_restored: reader.number()? != 0 },
+            },
             Kind::Refused => ReplicaReply::Refused { slot, record: reader.number()? },
             Kind::Want => ReplicaReply::Want { slot },
             Kind::Return => ReplicaReply::Return { slot },

@@ -63,6 +63,14 @@ impl<'p> FullSyncs<'p> {
             return true;
         }
         for _ in 0..SLOTS_PER_STEP {
+            // Partial syncs come first, because the backlog moves on.
+            if let Some((slot, lag)) = self.peer.next_lagging() {
+                replication.catch_up(host, self.peer, slot, lag);
+                if self.peer.outbox.queued() >= BYTES {
+                    break;
+                }
+                continue;
+            }
             if self.slots.len() < AT_ONCE {
                 self.slots.extend(self.peer.next_requested());
             }

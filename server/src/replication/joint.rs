@@ -71,7 +71,8 @@ impl Replication {
             slots.retain(|slot| !slot.log.replicas.is_empty());
         }
         let mut peers: Vec<PeerRecord> = Vec::new();
-        for slot in &slots {
+        for slot in &mut slots {
+            self.backlog.keep_own(&mut slot.log.last_effect, &slot.record, &[]);
             for replica in slot.log.replicas.iter().filter(|replica| replica.is_sent_effects()) {
                 match peers.iter_mut().find(|peer| peer.is_for(replica)) {
                     Some(peer) => peer.slots.extend_from_slice(&slot.record),
@@ -84,10 +85,12 @@ impl Replication {
                 }
             }
         }
+        let prompt = slots.first().and_then(|slot| slot.log.prompt_replica());
         for PeerRecord { peer, generation, slots, ticket } in &mut peers {
             let mut record = Vec::with_capacity(slots.len() + 2 * LENGTH);
             Writer::joint(&mut record, slots);
-            *ticket = peer.outbox.push(*generation, &Shared::new(&mut record, 1));
+            let delivery = self.usual_delivery().for_replica(prompt == Some(peer.number));
+            *ticket = peer.outbox.push_as(*generation, &Shared::new(&mut record, 1), delivery);
         }
         for SlotRecord { changes, log, .. } in &slots {
             let ticket = |replica: &Replica| {

@@ -1,11 +1,23 @@
 //! The records (replication messages) that wait to be sent to one peer, in the order in which they
 //! must be applied.
+//!
+//! A message costs both nodes as much as dozens of changes in it. So changes that follow each other closely
+//! wait for a *batch*, which leaves [`BATCH_INTERVAL`] after the last message.
+//!
+//! **Invariant.** *No request waits for a batch, and a batch has the changes of less than 2 ms.*
+//!
+//! 1. All other records are urgent, and so are the changes for a peer with readers. An urgent record, a
+//!    full frame or a request that begins to wait sends everything before it.
+//! 2. A worker looks at the time after each round, and sleeps for at most 1 ms while it holds changes
+//!    ([`inline::defer_until`]). For other threads, the sender sets a timer. A slow command delays
+//!    the batch, as it delays the changes of its own round.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::task::{Wake, Waker};
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use forebay_cluster::peer::{MAX_CONTENT, MAX_PIECE, inline};
@@ -39,6 +51,9 @@ const SHARED_FROM: usize = 16 * 1024;
 /// The largest waiting record does not count towards [`LIMIT`] if it has at least this many bytes.
 const LARGE_RECORD: usize = 1024 * 1024;
 
+/// The time from a message to the next batch. A sleeping thread notices its end up to 1.1 ms late.
+const BATCH_INTERVAL: Duration = Duration::from_micros(800);
+
 // A replica sends its replies to all records of a frame as one frame, which must also fit into one
 // message. A reply can be a few bytes longer than its record, so a message must have room for more
 // than the largest frame of records.
@@ -55,6 +70,25 @@ pub(super) struct Outbox {
     /// Increases whenever the outbox drops its records, under the lock of `state`. Records for an
     /// earlier generation are refused, because the records before them were dropped.
     generation: AtomicU64,
+}
+
+/// The time at which a record leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Delivery {
+    /// At the end of the worker's round.
+    Urgent,
+    /// The same, unless the worker is busy.
+    Prompt,
+    /// With the next batch.
+    Batched,
+}
+
+impl Delivery {
+    /// The delivery for one replica, if this is the usual one.
+    #[inline]
+    pub(super) fn for_replica(self, is_prompt: bool) -> Delivery {
+        if is_prompt && self == Delivery::Batched { Delivery::Prompt } else { self }
+    }
 }
 
 #[derive(Default)]
@@ -76,6 +110,12 @@ struct State {
     large: VecDeque<LargeRecord>,
     is_cut: bool,
     sender_waits: bool,
+    /// The earliest time of the next batch.
+    next_batch: Option<Instant>,
+    /// True if the sender must wait for that time itself, because no worker does.
+    is_timed: bool,
+    /// True if a waiting record must not wait for a batch.
+    is_urgent: bool,
     /// The last record that a request waits for.
     awaited: u64,
     /// The last record that the peer has acknowledged, or was asked to.
@@ -135,6 +175,11 @@ impl Outbox {
     /// were ever pushed to this outbox. Returns `None` if the generation is outdated, or the peer
     /// is too far behind.
     pub(super) fn push(&self, generation: u64, record: &Shared<'_>) -> Option<u64> {
+        self.push_as(generation, record, Delivery::Urgent)
+    }
+
+    /// As [`Self::push`], for a record that may not be urgent.
+    pub(super) fn push_as(&self, generation: u64, record: &Shared<'_>, delivery: Delivery) -> Option<u64> {
         let mut state = self.state.lock();
         if self.generation() != generation {
             return None;
@@ -147,7 +192,7 @@ impl Outbox {
             return None;
         }
         state.add(record);
-        self.wake_sender(&mut state);
+        self.deliver(&mut state, delivery);
         Some(state.pushed)
     }
 
@@ -165,10 +210,29 @@ impl Outbox {
         self.wake();
     }
 
+    /// Makes sure that the sender runs in time.
+    #[inline]
+    fn deliver(&self, state: &mut State, delivery: Delivery) {
+        let may_wait =
+            delivery != Delivery::Urgent && !state.is_urgent && !state.has_readers && state.closed.is_empty();
+        let Some(next_batch) = state.next_batch.filter(|_| may_wait && state.sender_waits) else {
+            return self.wake_sender(state);
+        };
+        if inline::defer_until(&self.waker, next_batch, delivery == Delivery::Prompt) {
+            return;
+        }
+        if delivery == Delivery::Prompt {
+            self.wake_sender(state);
+        } else if !std::mem::replace(&mut state.is_timed, true) {
+            self.wake();
+        }
+    }
+
     /// Wakes the sender if it waits. A worker runs it at the end of its round, or for a peer with
     /// readers, before it replies to the writer. In the first case `sender_waits` stays true, so
     /// that no worker's records wait for another worker's round.
     fn wake_sender(&self, state: &mut State) {
+        state.is_urgent = true;
         if !state.sender_waits {
             return;
         }
@@ -185,17 +249,24 @@ impl Outbox {
 
     /// Makes sure that the peer acknowledges this record, even if no further one follows.
     pub(super) fn await_acknowledgement(&self, record: u64) {
+        self.await_delivery(record, Delivery::Urgent);
+    }
+
+    /// As [`Self::await_acknowledgement`]. A request that another replica is expected to satisfy passes
+    /// [`Delivery::Batched`].
+    pub(super) fn await_delivery(&self, record: u64, delivery: Delivery) {
         let mut state = self.state.lock();
         state.awaited = state.awaited.max(record.min(state.pushed));
-        if state.must_ask() {
-            self.wake_sender(&mut state);
+        // Otherwise an earlier request for a batch would be urgent, too.
+        if state.must_ask() && record > state.asked {
+            self.deliver(&mut state, delivery);
         }
     }
 
     /// True if the sender must ask for an acknowledgement now, behind all frames so far.
     pub(super) fn take_request(&self) -> bool {
         let mut state = self.state.lock();
-        let asks = state.must_ask() && state.queued == 0;
+        let asks = state.must_ask() && state.queued == 0 && state.timer().is_none();
         if asks {
             state.asked = state.pushed;
         }
@@ -205,8 +276,9 @@ impl Outbox {
     /// Notes an acknowledgement, which also says whether clients read from the peer's replicas.
     pub(super) fn note_acknowledgement(&self, through: u64, has_readers: bool) {
         let mut state = self.state.lock();
+        let had_readers = state.has_readers;
         (state.asked, state.has_readers) = (state.asked.max(through.min(state.pushed)), has_readers);
-        if state.must_ask() {
+        if has_readers != had_readers {
             self.wake_sender(&mut state);
         }
     }
@@ -260,9 +332,23 @@ impl Outbox {
     /// reason is that the current stream still counts its records from the former [`Self::base`].
     pub(super) fn take(&self) -> Option<Bytes> {
         let mut state = self.state.lock();
-        let frame = if state.is_cut { None } else { state.take() };
+        let frame = if state.is_cut || state.timer().is_some() { None } else { state.take() };
         state.sender_waits = frame.is_none();
+        if frame.is_some() {
+            (state.next_batch, state.is_timed) = (Some(Instant::now() + BATCH_INTERVAL), false);
+        } else if !state.must_ask() {
+            state.is_urgent = false;
+        }
         frame
+    }
+
+    /// Waits until a batch is due that no worker looks after.
+    pub(super) async fn batch_due(&self) {
+        let Some(at) = self.state.lock().timer() else { return std::future::pending().await };
+        if at > Instant::now() {
+            tokio::time::sleep_until(at.into()).await;
+        }
+        self.state.lock().is_timed = false;
     }
 
     /// Wakes the sender.
@@ -283,6 +369,11 @@ impl Wake for Sender {
 }
 
 impl State {
+    /// The time for which the sender waits before it takes the next frame.
+    fn timer(&self) -> Option<Instant> {
+        self.next_batch.filter(|_| self.is_timed && !self.is_urgent)
+    }
+
     fn must_ask(&self) -> bool {
         self.awaited > self.asked && !self.has_readers
     }
@@ -453,13 +544,45 @@ mod tests {
                     own.woken().await;
                 }
             }));
-            assert!(futures_util::FutureExt::now_or_never(&mut sender).is_none());
             outbox.note_acknowledgement(0, has_readers);
+            assert!(futures_util::FutureExt::now_or_never(&mut sender).is_none());
             inline::begin_round(true);
             assert!(push(&outbox, 0, &vec![7; size]).is_some());
             let is_sent = [inline::run, inline::end_round].map(|step| (step(), outbox.queued() == 0).1);
             assert_eq!(is_sent, expected, "{size} bytes, readers: {has_readers}");
         }
+    }
+
+    #[test]
+    fn a_change_waits_for_its_batch_only_while_nothing_awaits_it() {
+        let causes: [fn(&Outbox); 4] = [
+            |outbox| outbox.await_acknowledgement(1),
+            |outbox| outbox.note_acknowledgement(0, true),
+            |outbox| assert!(push(outbox, 0, b"urgent").is_some()),
+            |outbox| assert!(outbox.push_as(0, &Shared::new(&mut vec![7; FRAME], 1), Delivery::Batched).is_some()),
+        ];
+        for cause in causes {
+            let outbox = Outbox::new();
+            assert_eq!(outbox.take(), None);
+            outbox.state.lock().next_batch = Some(Instant::now() + Duration::from_secs(3600));
+            assert!(outbox.push_as(0, &Shared::new(&mut b"change".to_vec(), 1), Delivery::Batched).is_some());
+            outbox.await_delivery(1, Delivery::Batched);
+            assert!(outbox.take().is_none() && !outbox.take_request());
+            cause(&outbox);
+            assert!(drain(&outbox).starts_with(b"change"));
+        }
+    }
+
+    #[test]
+    fn a_change_before_an_awaited_request_does_not_wait_for_a_batch() {
+        let outbox = Outbox::new();
+        outbox.await_acknowledgement(push(&outbox, 0, b"awaited").unwrap());
+        drain(&outbox);
+        outbox.state.lock().next_batch = Some(Instant::now() + Duration::from_secs(3600));
+        inline::begin_round(false);
+        assert!(outbox.push_as(0, &Shared::new(&mut b"change".to_vec(), 1), Delivery::Batched).is_some());
+        inline::end_round();
+        assert_eq!(inline::longest_sleep(), None);
     }
 
     #[test]

@@ -44,7 +44,9 @@ impl Pacing {
     /// True if the replica must acknowledge now. It has processed this number of records.
     pub(super) fn is_due(&self, records: u64, has_readers: bool, now: UnixMillis) -> bool {
         let may_wait = self.was_asked && !self.is_wanted && !has_readers && !self.had_readers;
-        records > self.records && (!may_wait || now.abs_diff(self.sent_at) >= INTERVAL)
+        let has_more = records > self.records && (!may_wait || now.abs_diff(self.sent_at) >= INTERVAL);
+        // The owner must stop sending batches.
+        has_more || has_readers && !self.had_readers
     }
 
     pub(super) fn note_sent(&mut self, records: u64, has_readers: bool, now: UnixMillis) {

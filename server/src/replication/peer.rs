@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::aof::PeerDisk;
-use super::outbox::Outbox;
+use super::effect::Lag;
+use super::outbox::{Delivery, Outbox};
 
 /// The waiters of ended requests are removed from time to time: when there are twice as many
 /// waiters as after the last removal, plus this number.
@@ -26,6 +27,10 @@ pub(super) struct Peer {
     processed: AtomicU64,
     /// Slots for which the peer has requested a full sync.
     requested: Mutex<VecDeque<u16>>,
+    /// Slots for which the peer has requested a partial sync.
+    lagging: Mutex<VecDeque<(u16, Lag)>>,
+    /// The order in which peers were last too slow for a waiting request. 0 if this one never was.
+    pub(super) lateness: AtomicU64,
     /// Pairs of a record's number and a slot, in the order of the records. Once the peer has
     /// processed the record, its replica of the slot is complete, unless the peer has reported a
     /// fault.
@@ -55,10 +60,18 @@ impl Peer {
             disk: PeerDisk::default(),
             processed: AtomicU64::new(0),
             requested: Mutex::default(),
+            lagging: Mutex::default(),
+            lateness: AtomicU64::new(0),
             completions: Mutex::default(),
             waiters: Mutex::default(),
             is_retired: AtomicBool::new(false),
         }
+    }
+
+    /// Of a slot's replicas, those with the lowest ranks get its changes first.
+    #[inline]
+    pub(super) fn rank(&self) -> (u64, NodeNumber) {
+        (self.lateness.load(Relaxed), self.number)
     }
 
     /// The number of the last record that the peer has processed.
@@ -89,18 +102,29 @@ impl Peer {
         self.outbox.wake();
     }
 
+    /// As [`Self::request_sync`], for a partial sync.
+    pub(super) fn request_catch_up(&self, slot: u16, lag: Lag) {
+        self.lagging.lock().push_back((slot, lag));
+        self.outbox.wake();
+    }
+
+    pub(super) fn next_lagging(&self) -> Option<(u16, Lag)> {
+        self.lagging.lock().pop_front()
+    }
+
     /// The next slot to send in a full sync.
     pub(super) fn next_requested(&self) -> Option<u16> {
         self.requested.lock().pop_front()
     }
 
     pub(super) fn has_requested(&self) -> bool {
-        !self.requested.lock().is_empty()
+        !self.requested.lock().is_empty() || !self.lagging.lock().is_empty()
     }
 
-    /// Drops the waiting records, the requested full syncs and the expected completions.
+    /// Drops the waiting records, the requested syncs and the expected completions.
     pub(super) fn restart(&self) {
         self.requested.lock().clear();
+        self.lagging.lock().clear();
         self.completions.lock().clear();
         self.disk.forget();
         self.outbox.restart();
@@ -118,11 +142,16 @@ impl Peer {
 
     /// Notifies `wake` when the record has been processed.
     pub(super) fn wake_after(&self, record: u64, wake: &Arc<Notify>) {
+        self.wake_after_delivery(record, wake, Delivery::Urgent);
+    }
+
+    /// As [`Self::wake_after`]. The record need not leave earlier than `delivery` says.
+    pub(super) fn wake_after_delivery(&self, record: u64, wake: &Arc<Notify>, delivery: Delivery) {
         self.waiters.lock().add(Waiter { record, wake: Arc::downgrade(wake) });
         if self.processed() >= record {
             wake.notify_one();
         } else {
-            self.outbox.await_acknowledgement(record);
+            self.outbox.await_delivery(record, delivery);
         }
     }
 }

@@ -4,11 +4,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use forebay_cluster::NodeNumber;
+use forebay_cluster::Standing::{Drained, Lost};
 use forebay_cluster::state::{ClusterState, Position, Slot, SlotSet};
 use forebay_store::{Garbage, Keyspace};
 
 use super::peer::Peer;
-use super::slot_log::{Duty, Missed, Replica, ReplicaState, SlotLog};
+use super::slot_log::{Duty, Missed, Replica, ReplicaState, SlotLog, Takeover};
 use super::{Host, Replication};
 use crate::base::guards::Guard;
 
@@ -54,6 +55,7 @@ impl Replication {
         }
         drop(garbage);
         self.retire_peers(here, new);
+        self.backlog.retain_lanes(|owner| new.member(owner).is_some_and(|it| !matches!(it.standing, Lost | Drained)));
         self.applied.send_replace(new.epoch());
     }
 
@@ -102,7 +104,7 @@ impl Replication {
         if log.duty != Duty::Away || log.is_restored {
             log.replicas.clear();
             (log.duty, log.state) = (Duty::Away, ReplicaState::default());
-            log.is_restored = true;
+            (log.is_restored, log.is_behind) = (true, false);
             log.missed = Some(if is_current { Missed::Invalidations } else { Missed::Writes });
             self.maybe_unsettled.lock().insert(slot);
         }
@@ -122,8 +124,13 @@ impl Replication {
         self.end_read_leases(&mut log, slot, here, listed);
         let holds = listed.replicas.contains(&here) || listed.syncing.contains(&here);
         if log.is_restored && listed.owner.is_some_and(|owner| owner != here) {
-            keyspace.forget_slot(slot);
-            *log = SlotLog::default();
+            if self.backlog.is_on() && listed.syncing.contains(&here) {
+                // The data may catch up. Until then, it lacks the other owner's writes.
+                log.missed = Some(Missed::Writes);
+            } else {
+                keyspace.forget_slot(slot);
+                *log = SlotLog::default();
+            }
         }
         // A syncing node may take over a lost slot, even without having seen the state with the loss.
         let follows_loss =
@@ -143,8 +150,7 @@ impl Replication {
             let has_replicas = !log.replicas.is_empty();
             log.duty = Duty::Owner { since: listed.owned_since, has_replicas };
         } else if holds {
-            log.become_replica(listed);
-            log.is_in_sync = listed.replicas.contains(&here);
+            log.become_replica(listed, listed.replicas.contains(&here));
         } else if log.is_restored {
             log.duty = Duty::Away;
         } else {
@@ -244,11 +250,11 @@ impl SlotLog {
         // holds if this node lacks an effect or entries, because it would never tell the replicas
         // to remove theirs.
         let is_exact = self.resync.take().is_none() && !self.is_restored && !self.skips_digests && !self.lacks_effect;
-        let is_held_elsewhere = held != Position::default() && is_exact;
         self.is_logged &= !self.lacks_effect;
         self.is_restored = false;
         self.lacks_effect = false;
-        self.inherited = is_held_elsewhere.then_some(held.epoch);
+        self.is_behind = false;
+        self.takeover = (held != Position::default()).then_some(Takeover { from: held, is_exact });
         self.position = Position { epoch: since, sequence: held.sequence };
         self.replicas.clear();
         self.state = ReplicaState::default();
@@ -256,13 +262,14 @@ impl SlotLog {
     }
 
     /// Makes this node a replica of the slot.
-    fn become_replica(&mut self, listed: &Slot) {
+    fn become_replica(&mut self, listed: &Slot, is_in_sync: bool) {
         let duty = Duty::Replica { owner: listed.owner, since: listed.owned_since };
         if self.duty != duty {
             // Records of the former owner are no longer applied.
             self.state = ReplicaState::default();
+            self.is_behind |= listed.owner.is_some() && !is_in_sync;
         }
         self.replicas.clear();
-        self.duty = duty;
+        (self.duty, self.is_in_sync, self.takeover) = (duty, is_in_sync, None);
     }
 }

@@ -17,7 +17,7 @@ use super::Replication;
 use super::ack::Recorded;
 use super::aof::AppendOnlyLog;
 use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
-use super::outbox::Shared;
+use super::outbox::{Delivery, Shared};
 use super::slot_log::{Replica, SlotLog};
 use crate::base::changes::{KeyChange, Replay};
 use crate::base::guards::Guard;
@@ -99,8 +99,10 @@ impl Replication {
         let mut log = self.log(key.slot()).lock();
         if log.is_pressed() {
             log.skip_digests(key.slot());
-            drop(log);
-            return self.record_removal(key.slot(), key.db(), key.bytes());
+            self.send_removal(&mut log, key.slot(), key.db(), key.bytes());
+            // A replica that catches up would not learn that it lacks the entry.
+            log.last_effect = Default::default();
+            return;
         }
         if !was_missing || log.readers.is_some() && self.clock_steps.matter() {
             self.suspend_in(&mut log, key.slot());
@@ -153,31 +155,70 @@ impl Replication {
             if !serves(slot) {
                 return false;
             }
-            // The cache misses of 16,384 logs would take several milliseconds.
+            // The cache misses of 16,384 logs would take several milliseconds. The store has more
+            // slots than a simulated cluster.
             forebay_store::prefetch_value(self.log(store.flushed_soon_after(slot) % SLOT_COUNT));
             let mut log = self.log(slot).lock();
             // A replica with all records has no entry that its owner lacks, except expired ones.
-            let is_flushed = log.is_owner() && !(is_empty && log.replicas.iter().all(Replica::has_all));
-            if is_flushed {
-                self.suspend_in(&mut log, slot);
-                log.send_effect(slot, Effect::Flush { db }, |_, _| ());
-                awaits_disk |= self.log_effect(&log, slot, Effect::Flush { db });
-                if !log.replicas.is_empty() {
-                    replicated.insert(slot);
-                }
+            if !log.is_owner() || is_empty && log.replicas.iter().all(Replica::has_all) {
+                return false;
             }
-            is_flushed
+            // Otherwise the records under way are enough.
+            if !is_empty || !log.replicas.iter().all(Replica::is_following) {
+                self.suspend_in(&mut log, slot);
+                self.send_effect(&mut log, slot, Effect::Flush { db });
+                awaits_disk |= self.log_effect(&log, slot, Effect::Flush { db });
+            }
+            if !log.replicas.is_empty() {
+                replicated.insert(slot);
+            }
+            true
         });
         (garbage, Recorded { awaits_disk, ..self.seen_in(&replicated) })
     }
 
     fn record_removal(&self, slot: u16, db: u16, key: &[u8]) {
-        let mut log = self.log(slot).lock();
-        self.suspend_in(&mut log, slot);
-        log.send_effect(slot, Effect::Remove { db, key }, |_, _| ());
+        self.send_removal(&mut self.log(slot).lock(), slot, db, key);
+    }
+
+    fn send_removal(&self, log: &mut SlotLog, slot: u16, db: u16, key: &[u8]) {
+        self.suspend_in(log, slot);
+        self.send_effect(log, slot, Effect::Remove { db, key });
         if log.is_owner() {
-            self.log_effect(&log, slot, Effect::Remove { db, key });
+            self.log_effect(log, slot, Effect::Remove { db, key });
         }
+    }
+
+    /// Gives an effect the slot's next sequence number, and sends it.
+    fn send_effect(&self, log: &mut SlotLog, slot: u16, effect: Effect<'_>) {
+        let sequence = log.next_sequence();
+        if !log.replicas.is_empty() {
+            let mut record = Vec::with_capacity(64);
+            Record::Effect { slot, sequence, effect }.write(&mut record);
+            self.backlog.keep_own(&mut log.last_effect, &record, &[]);
+            log.send(Shared::new(&mut record, 1), self.usual_delivery(), |_| ());
+        }
+    }
+
+    #[inline]
+    fn send_record(
+        &self,
+        log: &mut SlotLog,
+        slot: u16,
+        encoded: (&mut Vec<u8>, Option<Bytes>),
+        recorded: &mut Recorded,
+    ) {
+        let ((record, large), mut tickets) = (encoded, SmallVec::<[Option<u64>; 4]>::new());
+        self.backlog.keep_own(&mut log.last_effect, record, large.as_deref().unwrap_or_default());
+        let parts = large.map_or_else(Vec::new, |large| vec![std::mem::take(record).into(), large]);
+        log.send(Shared::with_parts(parts, record, 1), self.usual_delivery(), |ticket| tickets.push(ticket));
+        recorded.note(slot, log, tickets);
+    }
+
+    /// The delivery of a change to all replicas but the prompt one.
+    #[inline]
+    pub(super) fn usual_delivery(&self) -> Delivery {
+        if self.sends_batches.load(Relaxed) { Delivery::Batched } else { Delivery::Urgent }
     }
 
     /// Appends the slot's last effect to the append-only log. True if a reply must wait for the disk.
@@ -215,7 +256,7 @@ impl Replication {
             recorded.awaits_disk |= aof.is_some_and(|aof| aof.append_encoded([&record[..]], large.as_ref()));
             if !log.replicas.is_empty() {
                 self.counts.recorded.fetch_add(1, Relaxed);
-                send(log, key.slot(), (record, large), recorded);
+                self.send_record(log, key.slot(), (record, large), recorded);
             }
         });
     }
@@ -237,7 +278,7 @@ impl Replication {
         recorded.awaits_disk |= self.aof().is_some_and(|aof| aof.append_encoded([&record[..]], None));
         if !log.replicas.is_empty() {
             self.counts.recorded.fetch_add(changes.len() as u64, Relaxed);
-            send(&log, slot, (&mut record, None), recorded);
+            self.send_record(&mut log, slot, (&mut record, None), recorded);
         }
     }
 }
@@ -271,13 +312,6 @@ pub(super) fn write_removals(changes: &[ChangedKey<'_>], sequence: u64, record: 
     let effects = keys.map(|key| Effect::Remove { db: key.db(), key: key.bytes() }).collect();
     let slot = changes[0].key.slot();
     Record::Effect { slot, sequence, effect: Effect::Together { effects } }.write(record);
-}
-
-fn send(log: &SlotLog, slot: u16, (record, large): (&mut Vec<u8>, Option<Bytes>), recorded: &mut Recorded) {
-    let mut tickets = SmallVec::<[Option<u64>; 4]>::new();
-    let parts = large.map_or_else(Vec::new, |large| vec![std::mem::take(record).into(), large]);
-    log.send(Shared::with_parts(parts, record, 1), |_, ticket| tickets.push(ticket));
-    recorded.note(slot, log, tickets);
 }
 
 /// Writes the effect of a change into `record`, except the bytes of a large string, which it

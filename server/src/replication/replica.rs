@@ -11,18 +11,19 @@ use bytes::Bytes;
 use forebay_cluster::NodeNumber;
 use forebay_cluster::peer::inline;
 use forebay_cluster::state::Position;
-use forebay_resp::Args;
-use forebay_store::{ArrivingEntry, DigestLimits, Key, Keyspace, MAX_PREFETCHED, UnixMillis};
+use forebay_store::{Keyspace, MAX_PREFETCHED, UnixMillis};
 use smallvec::SmallVec;
 
 use super::aof::DiskAcks;
+use super::applying::{ApplyError, DIVERGED, Fault, REFUSED};
+use super::backlog::Lane;
 use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
 use super::frames::{Assembler, whole_records};
 use super::huge::Arrival;
 use super::outbox::FRAME;
 use super::pacing::Pacing;
 use super::read_leases::{LeaseHolder, ReplicaReads};
-use super::slot_log::{Duty, ReplicaState, SlotLog};
+use super::slot_log::{ReplicaState, SlotLog};
 use super::{EffectStream, Host, Replication};
 use crate::base::{budget, stall};
 
@@ -35,6 +36,9 @@ const SAVE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The interval at which a replica checks whether it still needs a value whose sender is silent.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The most flushed slots of a frame that a worker applies. A test suite's FLUSHDB has a few.
+const QUICK_FLUSHES: usize = 32;
 
 /// The reason for which a replica ends a stream.
 #[derive(Debug, thiserror::Error)]
@@ -53,12 +57,20 @@ enum PeerStreamError {
     Superseded,
 }
 
-/// The reason for which a replica did not apply a record, as it is reported to the owner.
-enum Fault {
-    /// The replica's data of the slot differs from the owner's.
-    Diverged,
-    /// The sender does not own the slot, or this node has no replica of it.
-    Refused,
+/// The stream that a record comes from.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'s> {
+    pub(super) from: NodeNumber,
+    pub(super) stream: u64,
+    /// The number of the sender's latest stream.
+    latest: &'s AtomicU64,
+    lane: &'s Lane,
+}
+
+impl Source<'_> {
+    fn is_latest(&self) -> bool {
+        self.latest.load(Acquire) == self.stream
+    }
 }
 
 impl Replication {
@@ -82,7 +94,8 @@ impl Replication {
         let EffectStream { outgoing, mut incoming } = stream;
         let (mut assembler, mut records, (stream, latest)) = (Assembler::default(), 0, self.begin_stream(from));
         let (mut holder, mut arrival, mut pacing) = (LeaseHolder::new(self, stream), None, Pacing::default());
-        let mut disk_acks = DiskAcks::default();
+        let (mut disk_acks, lane) = (DiskAcks::default(), self.backlog.lane_of(from));
+        let source = Source { from, stream, latest: &latest, lane: &lane };
         let mut renewal = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let next_renewal = holder.next_renewal();
@@ -100,6 +113,9 @@ impl Replication {
                 () = &mut renewal, if next_renewal.is_some() => Bytes::new(),
                 () = async { tokio::time::sleep(REVIEW_INTERVAL).await }, if arrival.is_some() => Bytes::new(),
             };
+            if !source.is_latest() {
+                return Err(PeerStreamError::Superseded);
+            }
             if let Some(arrival) = &mut arrival {
                 self.review(stream, arrival);
             }
@@ -108,7 +124,7 @@ impl Replication {
             if frame.len() >= FRAME || stall::is_on() {
                 inline::go_home().await;
             }
-            let (mut prefetched, now) = (0usize, self.clocks.earliest(time));
+            let (mut prefetched, mut quick_flushes, now) = (0usize, QUICK_FLUSHES, self.clocks.earliest(time));
             while let Some(bytes) = assembler.next(&mut frame)? {
                 prefetched = prefetched.checked_sub(1).unwrap_or_else(|| self.prefetch(host, &frame));
                 let record = Record::read(&bytes)?;
@@ -126,7 +142,7 @@ impl Replication {
                     pacing.hurry();
                     continue;
                 }
-                if bytes.len() >= FRAME || !is_quick(&record) {
+                if bytes.len() >= FRAME || !is_quick(&record, &mut quick_flushes) {
                     pacing.hurry();
                     inline::go_home().await;
                 }
@@ -147,11 +163,11 @@ impl Replication {
                 }
                 self.catch_up_with(&record).await?;
                 records += 1;
-                let is_latest = || latest.load(Acquire) == stream;
                 loop {
                     if let Some(keyspace) = lock_unless_saving(host, &record, now) {
-                        let (stream, record) = ((from, stream, &is_latest as _), (records, &record, &bytes));
-                        for reply in self.apply_record(host, keyspace, stream, record, &mut arrival)? {
+                        for reply in
+                            self.apply_record(host, keyspace, &source, (records, &record, &bytes), &mut arrival)?
+                        {
                             reply.write(&mut replies);
                         }
                         break;
@@ -227,33 +243,38 @@ impl Replication {
         &self,
         host: &dyn Host,
         mut keyspace: Keyspace<'_>,
-        (from, stream, is_latest): (NodeNumber, u64, &dyn Fn() -> bool),
+        source: &Source<'_>,
         (number, record, bytes): (u64, &Record<'_>, &Bytes),
         arrival: &mut Option<Arrival<'_>>,
     ) -> Result<SmallVec<[ReplicaReply; 1]>, PeerStreamError> {
         let (arrived, superseded) = arrival.take().map(Arrival::into_parts).unzip();
         let mut arrived = arrived.flatten();
-        let records = records_of_slots(record);
+        let (Source { from, stream, lane, .. }, records) = (*source, records_of_slots(record));
         // Checked under the locks: if a newer stream begins after this check, its records of the
         // slots are applied after this record.
-        if !is_latest() {
+        if !source.is_latest() {
             return Err(PeerStreamError::Superseded);
         }
         let has_other_owner = |record: &Record<'_>| self.log(record.slot()).lock().has_other_owner(from);
         let is_refused = records.len() > 1 && records.iter().any(has_other_owner);
         let (mut replies, mut logged) = (SmallVec::new(), SmallVec::<[_; 4]>::new());
-        for record in records {
+        for (record, encoded) in records.iter().zip(record.encoded_parts(bytes)) {
             let (slot, mut log) = (record.slot(), self.log(record.slot()).lock());
-            let before = log.position;
+            let (before, is_catching_up) = (log.position, log.is_catching_up_by(stream));
             let done = match is_refused {
                 true if log.has_other_owner(from) => Err(REFUSED),
                 // If the sender still owns this slot, the replica needs a full sync, because it skips
                 // a change.
                 true => log.state_in(stream).and(Err(DIVERGED)),
-                false => apply_to_slot(host, &mut keyspace, &mut log, (from, stream), record, bytes, &mut arrived),
+                false => self.apply_to_slot(host, &mut keyspace, &mut log, source, (record, bytes), &mut arrived),
             };
             match record {
-                Record::Effect { effect, .. } if done.is_ok() => self.count_writes(host, slot, effect),
+                Record::Effect { effect, .. } if done.is_ok() => {
+                    if matches!(log.state, ReplicaState::Following { .. }) {
+                        self.backlog.keep_applied(lane, &mut log.last_effect, encoded);
+                    }
+                    self.count_writes(host, slot, effect);
+                }
                 Record::Digest { .. } | Record::Thinned { .. } if done.is_ok() => {}
                 _ => self.readable.forget(slot),
             }
@@ -269,9 +290,10 @@ impl Replication {
                 }
                 Err(ApplyError::Reported) => continue,
             };
-            self.count(record, &fault);
+            self.count(record, &fault, is_catching_up);
             replies.extend(fault.map(|fault| match fault {
                 Fault::Diverged => ReplicaReply::Diverged { slot },
+                Fault::Behind(lag) => ReplicaReply::Behind { slot, record: number, lag },
                 Fault::Refused => ReplicaReply::Refused { slot, record: number },
             }));
         }
@@ -280,7 +302,8 @@ impl Replication {
         }
         let garbage = std::mem::take(keyspace.garbage());
         drop(keyspace);
-        if !garbage.is_empty() && superseded.is_none() {
+        // Waking the thread that frees garbage takes longer than freeing a few entries.
+        if garbage.is_worth_a_thread() && superseded.is_none() {
             host.reclaim(garbage);
         }
         Ok(replies)
@@ -300,11 +323,11 @@ impl Replication {
             (_, Err(ApplyError::Fault(Fault::Diverged) | ApplyError::Malformed)) | (Record::Begin { .. }, Ok(())) => {
                 self.stop_logging(log, slot);
             }
-            (Record::Follow { .. }, Ok(())) if log.is_logged && log.position == before => {}
-            (Record::Follow { .. } | Record::End { .. }, Ok(())) => {
-                log.is_logged &= matches!(record, Record::Follow { .. });
-                self.log_position(keyspace, log, slot);
+            (_, Err(ApplyError::Fault(Fault::Behind(_)))) => self.log_completeness(log, slot),
+            (Record::Follow { .. }, Ok(())) if log.is_logged && log.position == before => {
+                self.log_completeness(log, slot);
             }
+            (Record::Follow { .. } | Record::End { .. }, Ok(())) => self.log_position(keyspace, log, slot),
             (Record::Effect { .. }, Ok(())) if is_following && log.is_logged => return true,
             (Record::Effect { .. }, Ok(())) if is_following => self.aof().into_iter().for_each(|aof| aof.leave_out()),
             _ => {}
@@ -324,8 +347,10 @@ impl Replication {
         }
     }
 
-    fn count(&self, record: &Record<'_>, fault: &Option<Fault>) {
+    fn count(&self, record: &Record<'_>, fault: &Option<Fault>, is_catching_up: bool) {
         match (record, fault) {
+            // A partial sync can fail although nothing is wrong, for example after a key has expired.
+            (_, Some(_)) if is_catching_up => return,
             (_, None) => self.counts.carried_out.fetch_add(1, Relaxed),
             (Record::Digest { .. } | Record::Effect { .. }, Some(Fault::Diverged)) => {
                 self.counts.repaired.fetch_add(1, Relaxed)
@@ -338,30 +363,14 @@ impl Replication {
     }
 }
 
-/// The error for a record that was not applied.
-enum ApplyError {
-    Fault(Fault),
-    /// The replica has already reported to the sender that it ignores the stream's records of this
-    /// slot.
-    Reported,
-    Malformed,
-}
-
-const DIVERGED: ApplyError = ApplyError::Fault(Fault::Diverged);
-const REFUSED: ApplyError = ApplyError::Fault(Fault::Refused);
-
-impl From<forebay_store::Malformed> for ApplyError {
-    fn from(_: forebay_store::Malformed) -> Self {
-        ApplyError::Malformed
-    }
-}
-
 /// True if a worker thread may apply the record between its clients' requests, because it takes no
-/// longer than a request.
-fn is_quick(record: &Record<'_>) -> bool {
+/// longer than a request. `flushes` is the number of flushed slots that the frame may still have.
+fn is_quick(record: &Record<'_>, flushes: &mut usize) -> bool {
     match record {
-        Record::Effect { effect, .. } => !matches!(effect, Effect::Flush { .. }),
-        record => matches!(record, Record::Joint { .. }),
+        Record::Effect { effect: Effect::Flush { .. }, .. } => {
+            flushes.checked_sub(1).map(|left| *flushes = left).is_some()
+        }
+        record => matches!(record, Record::Effect { .. } | Record::Joint { .. }),
     }
 }
 
@@ -393,222 +402,4 @@ fn waits_for_save(host: &dyn Host, keyspace: &mut Keyspace<'_>, slot: u16, effec
         return effects.iter().any(|it| waits_for_save(host, keyspace, slot, it));
     }
     effect.key().is_some_and(|(db, key)| host.delays_write(keyspace, &host.store().key(db, slot, key)))
-}
-
-fn apply_to_slot(
-    host: &dyn Host,
-    keyspace: &mut Keyspace<'_>,
-    log: &mut SlotLog,
-    (from, stream): (NodeNumber, u64),
-    record: &Record<'_>,
-    bytes: &Bytes,
-    arrived: &mut Option<ArrivingEntry>,
-) -> Result<(), ApplyError> {
-    let slot = record.slot();
-    match record {
-        Record::Follow { former_epoch, position, .. } => {
-            log.expect_owner(from, position.epoch)?;
-            // From here on, the replica ignores the slot's records from earlier streams, even if
-            // the check below finds that it needs a full sync.
-            log.state = ReplicaState::default();
-            let inherited = Position { epoch: *former_epoch, ..*position };
-            if log.resync.is_some() || log.lacks_effect || (log.position != *position && log.position != inherited) {
-                return Err(DIVERGED);
-            }
-            log.position = *position;
-            log.state = ReplicaState::Following { stream };
-        }
-        Record::Begin { position, .. } => {
-            log.expect_owner(from, position.epoch)?;
-            if log.position == Position::default() {
-                keyspace.forget_slot(slot);
-            } else {
-                log.resync = Some(Box::default());
-            }
-            log.skips_digests = false;
-            log.state = ReplicaState::Receiving { stream, at: *position };
-        }
-        Record::Entry { db, key, entry, .. } => {
-            let ReplicaState::Receiving { .. } = log.state_in(stream)? else { return Err(DIVERGED) };
-            let key = host.store().key(*db, slot, key);
-            match arrived.take() {
-                Some(arrived) => keyspace.install_arrived(&key, arrived)?,
-                None => keyspace.install_shared(&key, &bytes.slice_ref(entry))?,
-            }
-            log.received(&key);
-            budget::note_transfer();
-        }
-        Record::End { position, .. } => {
-            let ReplicaState::Receiving { at, .. } = log.state_in(stream)? else { return Err(DIVERGED) };
-            let is_complete = log.resync.as_ref().is_none_or(|resync| resync.is_complete());
-            if at != *position || !is_complete {
-                return Err(DIVERGED);
-            }
-            if let Some(resync) = log.resync.take() {
-                resync.finish(host.store(), keyspace, slot);
-            }
-            log.position = at;
-            log.lacks_effect = false;
-            log.state = ReplicaState::Following { stream };
-        }
-        Record::Effect { sequence, effect, .. } => {
-            log.advance(stream, *sequence)?;
-            // The mark stays after an error, and after a panic.
-            let lacked_effect = std::mem::replace(&mut log.lacks_effect, true);
-            apply_effect(host, keyspace, log, slot, effect, bytes)?;
-            log.lacks_effect = lacked_effect;
-        }
-        Record::Digest { sequence, horizon, digest, .. } => {
-            let ReplicaState::Following { .. } = log.state_in(stream)? else { return Err(DIVERGED) };
-            if log.position.sequence != *sequence {
-                return Err(DIVERGED);
-            }
-            let own = keyspace.digest_slot(slot, *horizon, DigestLimits::NONE);
-            if own != Some(*digest) && !log.skips_digests {
-                return Err(DIVERGED);
-            }
-        }
-        Record::Thinned { .. } => {
-            log.state_in(stream)?;
-            log.skips_digests = true;
-        }
-        // The caller applies the record of each slot, and those that change no slot.
-        Record::Joint { .. }
-        | Record::Suspend { .. }
-        | Record::Resume { .. }
-        | Record::Lease { .. }
-        | Record::Clock { .. }
-        | Record::Sync
-        | Record::Piece { .. } => {
-            return Err(ApplyError::Malformed);
-        }
-    }
-    Ok(())
-}
-
-/// Applies a change. After a command, the key's value must have the same size as at the owner.
-/// During a full sync, the size is not checked, because the key's entry may not have arrived yet.
-/// The entry includes the change when it arrives. Until then, a replica that was complete before
-/// skips the command and keeps its old entry. If the entry never arrives, the replica requests
-/// another full sync.
-fn apply_effect(
-    host: &dyn Host,
-    keyspace: &mut Keyspace<'_>,
-    log: &mut SlotLog,
-    slot: u16,
-    effect: &Effect<'_>,
-    bytes: &Bytes,
-) -> Result<(), ApplyError> {
-    match effect {
-        Effect::Put { db, key, entry } => {
-            let key = host.store().key(*db, slot, key);
-            keyspace.install_shared(&key, &bytes.slice_ref(entry))?;
-            log.received(&key);
-        }
-        Effect::Remove { db, key } => {
-            let key = host.store().key(*db, slot, key);
-            keyspace.uninstall(&key);
-            log.received(&key);
-        }
-        Effect::Flush { db } => {
-            keyspace.clear_slot(slot, *db);
-            if let Some(resync) = &mut log.resync {
-                let flushed = db.map_or(0..host.store().databases(), |db| db..db.saturating_add(1));
-                flushed.for_each(|db| resync.flush(db));
-            }
-        }
-        Effect::Together { effects } => {
-            for effect in effects {
-                apply_effect(host, keyspace, log, slot, effect, bytes)?;
-            }
-        }
-        Effect::Run { db, key_at, size, args, .. } => {
-            let Some(key) = args.get(*key_at as usize) else { return Err(ApplyError::Malformed) };
-            let key = host.store().key(*db, slot, key);
-            if let Some(resync) = log.resync.as_mut().filter(|resync| !resync.contains(&key)) {
-                resync.skip(&key);
-                return Ok(());
-            }
-            // The command has the owner's time, at which the key may still have been live. Or the
-            // replica may lack an entry that the owner has.
-            let is_lost = keyspace.may_have_expired_since(&key) || log.skips_digests && keyspace.peek(&key).is_none();
-            host.run(keyspace, *db, Args::from(&args[..]));
-            let left = keyspace.peek(&key).map(|entry| entry.value().lasting_size() as u64);
-            if matches!(log.state, ReplicaState::Following { .. }) && (is_lost || left != Some(*size)) {
-                return Err(DIVERGED);
-            }
-        }
-    }
-    Ok(())
-}
-
-impl SlotLog {
-    /// Fails unless the sender owns the slot and took it over at `epoch`, as far as this node
-    /// knows.
-    fn expect_owner(&self, from: NodeNumber, epoch: u64) -> Result<(), ApplyError> {
-        match self.duty {
-            Duty::Replica { owner: Some(owner), since } if (owner, since) == (from, epoch) => Ok(()),
-            Duty::Replica { .. } | Duty::Owner { .. } | Duty::Away => Err(REFUSED),
-        }
-    }
-
-    /// True if the cluster has removed `node` as the owner of the slot, as far as this node knows.
-    fn has_other_owner(&self, node: NodeNumber) -> bool {
-        match self.duty {
-            Duty::Replica { owner, .. } => owner != Some(node),
-            Duty::Owner { .. } => true,
-            Duty::Away => false,
-        }
-    }
-
-    /// Returns the replica's state if the replica gets its records by this stream. After a change
-    /// of the slot's owner, this fails for every stream until the new owner sends `Follow` or
-    /// `Begin`.
-    fn state_in(&self, stream: u64) -> Result<ReplicaState, ApplyError> {
-        match self.state {
-            ReplicaState::Following { stream: known } | ReplicaState::Receiving { stream: known, .. }
-                if known == stream =>
-            {
-                Ok(self.state)
-            }
-            ReplicaState::Detached { reported } if reported == stream => Err(ApplyError::Reported),
-            ReplicaState::Detached { .. } | ReplicaState::Following { .. } | ReplicaState::Receiving { .. } => {
-                Err(REFUSED)
-            }
-        }
-    }
-
-    /// Notes that the replica now has the owner's entry of this key, or none if the owner has none.
-    fn received(&mut self, key: &Key<'_>) {
-        if let Some(resync) = &mut self.resync {
-            resync.add(key);
-        }
-    }
-
-    /// Notes that a record of this stream was not applied. The stream's next records of the slot
-    /// are then ignored until a `Follow` or `Begin`. A replica that follows another stream
-    /// continues with it, because this stream may belong to a former owner.
-    fn detach_from(&mut self, stream: u64) {
-        match self.state {
-            ReplicaState::Following { stream: other } | ReplicaState::Receiving { stream: other, .. }
-                if other != stream => {}
-            ReplicaState::Detached { .. } | ReplicaState::Following { .. } | ReplicaState::Receiving { .. } => {
-                self.state = ReplicaState::Detached { reported: stream }
-            }
-        }
-    }
-
-    /// Advances the replica's position by one effect, which must be the next one.
-    fn advance(&mut self, stream: u64, sequence: u64) -> Result<(), ApplyError> {
-        let state = self.state_in(stream)?;
-        let at = match (&mut self.state, state) {
-            (ReplicaState::Receiving { at, .. }, _) => at,
-            (ReplicaState::Following { .. } | ReplicaState::Detached { .. }, _) => &mut self.position,
-        };
-        if sequence != at.sequence + 1 {
-            return Err(DIVERGED);
-        }
-        at.sequence = sequence;
-        Ok(())
-    }
 }

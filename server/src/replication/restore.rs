@@ -1,13 +1,15 @@
 //! Slots whose data comes from this node's snapshot ([`crate::keyspace::snapshot`]).
 //!
-//! Restored data lacks the loaded entries and the records of write-behind. So it never continues as a
-//! replica: the node either becomes the slot's owner, or drops the data.
+//! Restored data lacks the loaded entries and the records of write-behind. So it continues as a replica
+//! only after a partial sync has added these, and has compared the result ([`super::catch_up`]).
+
+use std::sync::atomic::Ordering::{Relaxed, Release};
 
 use forebay_cluster::state::Position;
 use forebay_store::Keyspace;
 
 use super::Replication;
-use super::slot_log::Duty;
+use super::slot_log::{Duty, NO_STREAM};
 
 impl Replication {
     /// The position of the slot's data. The default if the data is incomplete, or a mix of two
@@ -15,6 +17,11 @@ impl Replication {
     pub fn exact_position(&self, slot: u16) -> Position {
         let log = self.log(slot).lock();
         if log.resync.is_some() { Position::default() } else { log.position }
+    }
+
+    /// True if this node's replica may lack the slot's part of a transaction that other slots have.
+    pub fn is_behind(&self, slot: u16) -> bool {
+        self.log(slot).lock().is_behind
     }
 
     /// Empties a slot without an owner, so that a snapshot at position `saved` can fill it. Returns
@@ -25,13 +32,25 @@ impl Replication {
         if is_wanted {
             keyspace.forget_slot(slot);
             (log.position, log.resync, log.is_restored) = (Position::default(), None, true);
-            log.is_logged = false;
+            (log.is_logged, log.is_behind, log.last_effect) = (false, false, Default::default());
             self.maybe_unsettled.lock().insert(slot);
         }
         is_wanted
     }
 
-    /// False once the slot has an owner. Call it under the lock of the slot's shard.
+    /// Makes the replicas that are being restored refuse their owners' records, until [`Self::end_loading_copies`].
+    pub fn begin_loading_copies(&self) {
+        self.is_loading_copies.store(true, Relaxed);
+    }
+
+    /// Ends all streams to this node, so that the owners offer their slots again.
+    pub fn end_loading_copies(&self) {
+        self.is_loading_copies.store(false, Relaxed);
+        self.latest_streams.lock().values().for_each(|latest| latest.store(NO_STREAM, Release));
+        self.has_request.notify_waiters();
+    }
+
+    /// False once this node owns the slot, or has given the restored data up. Call it under the lock of the slot's shard.
     pub fn is_being_restored(&self, slot: u16) -> bool {
         self.log(slot).lock().is_restored
     }

@@ -10,8 +10,9 @@ use forebay_cluster::state::Position;
 use forebay_store::SlotCursor;
 use smallvec::SmallVec;
 
-use super::effect::{Effect, Record};
-use super::outbox::Shared;
+use super::backlog::Address;
+use super::effect::{Lag, Record};
+use super::outbox::{Delivery, Shared};
 use super::peer::Peer;
 use super::read_leases::SlotReaders;
 use super::resync::Resync;
@@ -27,12 +28,15 @@ pub(super) struct SlotLog {
     /// Set during a full sync to this node, if its replica was complete before. Until the full sync
     /// ends, some entries are newer than `position`.
     pub(super) resync: Option<Box<Resync>>,
-    /// The position counts an effect that has failed here. Only a full sync repairs the replica,
-    /// even if the stream ends before the owner learns of the failure.
+    /// The position counts an effect that has failed here, or a digest has differed. Only a full sync
+    /// repairs the replica, even if the stream ends before the owner learns of the failure.
     pub(super) lacks_effect: bool,
-    /// The epoch at which the former owner took the slot over. While it is set, replicas with all
-    /// changes of the former owner need no full sync. This owner's first change sets it to `None`.
-    pub(super) inherited: Option<u64>,
+    /// The data with which this node has become the owner. `None` if it had none.
+    pub(super) takeover: Option<Takeover>,
+    /// The slot's latest effect in the backlog.
+    pub(super) last_effect: Address,
+    /// This node's replica is known or likely to lack effects, and its sync has not ended.
+    pub(super) is_behind: bool,
     /// The replicas on other nodes, if this node owns the slot.
     pub(super) replicas: SmallVec<[Replica; 2]>,
     /// The replicas that answer the slot's reads, if this node owns it.
@@ -49,6 +53,15 @@ pub(super) struct SlotLog {
     pub(super) missed: Option<Missed>,
     /// The snapshot and the append-only log have this node's data of the slot.
     pub(super) is_logged: bool,
+}
+
+/// A new owner's data of a slot.
+#[derive(Clone, Copy)]
+pub(super) struct Takeover {
+    /// The position under the former owner.
+    pub(super) from: Position,
+    /// False if the data may differ from that of other replicas at this position.
+    pub(super) is_exact: bool,
 }
 
 /// The changes that a node's data of a slot may lack, because the node was down or the slot was lost.
@@ -81,12 +94,12 @@ pub(super) struct Replica {
     /// accepted this before this node learns of it.
     pub(super) is_proposed: bool,
     /// The epoch of the cluster state for which [`SlotLog::attach`] last added the replica.
-    assigned_at: u64,
+    pub(super) assigned_at: u64,
     /// The generation of the peer's outbox to which this replica's records belong. A new generation
     /// begins when the outbox drops its records.
     generation: u64,
-    /// The number of the last `Follow` or `Begin` record that it was sent.
-    offered: u64,
+    /// The number of the last `Follow`, `Begin` or `Continue` record that it was sent.
+    pub(super) offered: u64,
     /// The number of the last record of the slot that it was sent.
     pub(super) last_sent: Cell<u64>,
     /// The owner has sent the replica the removal of an entry that the owner keeps
@@ -102,7 +115,7 @@ pub(super) enum Stage {
     /// The replica is complete as soon as it has processed record `from`. If it has diverged, it
     /// requests a full sync before it acknowledges this record.
     Following { from: u64 },
-    /// The replica has requested a full sync. It gets no effects until the full sync begins.
+    /// The replica has requested a full or partial sync. It gets no effects until the sync begins.
     SyncRequested,
     /// The replica is being sent the slot's entries, and effects in between.
     Syncing { cursor: SlotCursor },
@@ -155,8 +168,12 @@ impl Replica {
         self.generation
     }
 
-    fn push(&self, record: &Shared<'_>) -> Option<u64> {
-        self.peer.outbox.push(self.generation, record).inspect(|ticket| self.last_sent.set(*ticket))
+    pub(super) fn push(&self, record: &Shared<'_>) -> Option<u64> {
+        self.push_as(record, Delivery::Urgent)
+    }
+
+    fn push_as(&self, record: &Shared<'_>, delivery: Delivery) -> Option<u64> {
+        self.peer.outbox.push_as(self.generation, record, delivery).inspect(|ticket| self.last_sent.set(*ticket))
     }
 
     /// True if the replica is complete, and has processed record `ticket`.
@@ -212,6 +229,14 @@ impl Replica {
             self.peer.request_sync(slot);
         }
     }
+
+    /// Requests a partial sync of the slot, unless this answer to `record` is outdated.
+    pub(super) fn request_catch_up(&mut self, slot: u16, record: u64, lag: Lag) {
+        if record >= self.offered && matches!(self.stage, Stage::Following { .. }) {
+            self.stage = Stage::SyncRequested;
+            self.peer.request_catch_up(slot, lag);
+        }
+    }
 }
 
 impl SlotLog {
@@ -234,9 +259,15 @@ impl SlotLog {
         self.replicas.iter_mut().find(|replica| replica.peer.number == number)
     }
 
+    /// The epoch at which the former owner took the slot over, if replicas with all its changes have this
+    /// owner's data.
+    pub(super) fn inherited(&self) -> Option<u64> {
+        let is_unchanged = |it: &Takeover| it.is_exact && it.from.sequence == self.position.sequence;
+        self.takeover.filter(is_unchanged).map(|it| it.from.epoch)
+    }
+
     /// Advances the owner's position by one effect, and returns the effect's sequence number.
     pub(super) fn next_sequence(&mut self) -> u64 {
-        self.inherited = None;
         self.position.sequence += 1;
         self.position.sequence
     }
@@ -257,13 +288,23 @@ impl SlotLog {
         self.replicas.iter().any(|replica| replica.is_sent_effects() && replica.peer.outbox.is_pressed())
     }
 
-    /// Sends a record to all replicas that get effects at present. Calls `sent` for every replica:
-    /// with the record's number, or with `None` if the replica does not get the record.
-    pub(super) fn send(&self, record: Shared<'_>, mut sent: impl FnMut(&Replica, Option<u64>)) {
+    /// Sends an effect to all replicas that get effects at present. Calls `sent` for every replica:
+    /// with the record's number, or with `None` if the replica does not get the record. `usual` is the
+    /// delivery for all but the prompt replica.
+    #[inline]
+    pub(super) fn send(&self, record: Shared<'_>, usual: Delivery, mut sent: impl FnMut(Option<u64>)) {
+        let prompt = self.prompt_replica();
         for replica in &self.replicas {
-            let ticket = if replica.is_sent_effects() { replica.push(&record) } else { None };
-            sent(replica, ticket);
+            let delivery = usual.for_replica(prompt == Some(replica.peer.number));
+            sent(if replica.is_sent_effects() { replica.push_as(&record, delivery) } else { None });
         }
+    }
+
+    /// The replica that gets a lone change at once.
+    #[inline]
+    pub(super) fn prompt_replica(&self) -> Option<NodeNumber> {
+        let candidates = self.replicas.iter().filter(|replica| replica.in_sync && replica.is_sent_effects());
+        candidates.map(|replica| replica.peer.rank()).min().map(|(_, number)| number)
     }
 
     /// Sends a digest to each replica that should have the owner's data when it has processed the
@@ -289,26 +330,15 @@ impl SlotLog {
         self.replicas.iter_mut().for_each(|replica| replica.skips_digests = true);
     }
 
-    /// Gives an effect the next sequence number, and sends it as [`Self::send`] does.
-    pub(super) fn send_effect(&mut self, slot: u16, effect: Effect<'_>, sent: impl FnMut(&Replica, Option<u64>)) {
-        let sequence = self.next_sequence();
-        if !self.replicas.is_empty() {
-            let mut record = Vec::with_capacity(64);
-            Record::Effect { slot, sequence, effect }.write(&mut record);
-            self.send(Shared::new(&mut record, 1), sent);
-        }
-    }
-
     /// Adds a replica, or sends `Follow` again to a known one. From then on, the replica gets the
-    /// slot's effects. It requests a full sync if its data is not at the owner's position.
+    /// slot's effects. It requests a sync if its data is not at the owner's position.
     pub(super) fn attach(&mut self, slot: u16, peer: &Arc<Peer>, in_sync: bool, assigned_at: u64) {
-        if self.replicas.is_empty() {
+        let is_takeover = !matches!(self.duty, Duty::Owner { since, .. } if since == self.position.epoch);
+        if self.replicas.is_empty() && !is_takeover && self.inherited().is_none() {
             // The slot had no replicas. The new sequence number differs from the position of any
-            // earlier replica, so such a replica gets a full sync. But if `inherited` is set, the
-            // slot is unchanged since the takeover, and the former owner's replicas can continue.
-            if self.inherited.is_none() {
-                self.position.sequence += 1;
-            }
+            // earlier replica, so such a replica gets a full sync. But while the slot is unchanged
+            // since the takeover, the former owner's replicas can continue.
+            self.position.sequence += 1;
         }
         let (skips_digests, is_proposed) =
             self.replica(peer.number).map_or((false, false), |replica| (replica.skips_digests, replica.is_proposed));
@@ -332,7 +362,7 @@ impl SlotLog {
 
     /// Sends a replica the owner's position, in a `Follow` record.
     fn follow(&mut self, slot: u16, number: NodeNumber) {
-        let (position, inherited) = (self.position, self.inherited);
+        let (position, inherited) = (self.position, self.inherited());
         let Some(replica) = self.replica(number) else { return };
         let former_epoch = inherited.unwrap_or(position.epoch);
         let mut record = Vec::with_capacity(64);
@@ -344,14 +374,11 @@ impl SlotLog {
         }
     }
 
-    /// Sends `Follow` again after the replica's outbox was restarted, unless the replica has
-    /// refused the slot.
+    /// Sends `Follow` again after the replica's outbox was restarted.
     pub(super) fn reattach(&mut self, slot: u16, number: NodeNumber) {
         if let Some(replica) = self.replica(number) {
             replica.generation = replica.peer.outbox.generation();
-            if replica.stage != Stage::Refused {
-                self.follow(slot, number);
-            }
+            self.follow(slot, number);
         }
     }
 

@@ -19,6 +19,7 @@ use super::outbox::FRAME;
 use super::peer::Peer;
 use super::read_leases::ReadLease;
 use super::{EffectStream, Host, Replication, pacing};
+use crate::base::guards::Guard;
 use crate::base::pieces::LONGEST_WAIT;
 
 /// The pause before a stream is opened again, after it could not be opened or has ended. The pause
@@ -76,7 +77,7 @@ impl Replication {
         }
         lease.close();
         // The outbox is restarted now, so that it collects the effects until the next stream opens.
-        // A replica that has missed nothing so far can then continue without a full sync.
+        // A replica that has missed nothing so far can then continue without a sync.
         if !peer.is_retired() {
             self.restart(peer);
         }
@@ -139,6 +140,7 @@ impl Replication {
                     biased;
                     () = peer.outbox.woken() => {}
                     () = outgoing.closed() => return,
+                    () = peer.outbox.batch_due(), if self.guards.has(Guard::Batches) => {}
                 },
             }
             if has_more {
@@ -165,7 +167,8 @@ impl Replication {
         while let Some(mut frame) = incoming.recv().await {
             while let Some(reply) = assembler.next(&mut frame)? {
                 let reply = ReplicaReply::read(&reply)?;
-                if matches!(reply, ReplicaReply::Want { .. } | ReplicaReply::Return { .. } | ReplicaReply::Renew) {
+                let resumes = reply == ReplicaReply::Renew && lease.has_postponed();
+                if resumes || matches!(reply, ReplicaReply::Want { .. } | ReplicaReply::Return { .. }) {
                     // These can concern thousands of slots.
                     inline::go_home().await;
                 }
@@ -202,6 +205,11 @@ impl Replication {
                     replica.request_sync(slot);
                 }
             }
+            ReplicaReply::Behind { slot, record, lag } => {
+                if let Some(replica) = self.log(slot).lock().replica(peer.number) {
+                    replica.request_catch_up(slot, base.saturating_add(record), lag);
+                }
+            }
             ReplicaReply::Refused { slot, record } => {
                 if let Some(replica) = self.log(slot).lock().replica(peer.number) {
                     replica.refuse(base.saturating_add(record));
@@ -212,7 +220,7 @@ impl Replication {
     }
 
     /// Empties the peer's outbox. Then queues the owner's position (`Follow`) for each slot that
-    /// the peer replicates, except slots that it has refused.
+    /// the peer replicates.
     fn restart(&self, peer: &Peer) {
         peer.restart();
         for slot in 0..forebay_cluster::SLOT_COUNT {

@@ -2,6 +2,7 @@
 //! whole clusters.
 
 mod acknowledgements;
+mod catch_up;
 mod cluster;
 mod expiring;
 mod joint;

@@ -33,6 +33,9 @@ const HEAVY: usize = 1024 * 1024;
 /// Freeing this many entries takes about as long as freeing [`HEAVY`] bytes.
 const MANY: usize = 1024;
 
+/// Freeing this many small entries takes less time than waking another thread.
+const FEW: usize = 16;
+
 impl RemovedValues {
     #[cold]
     fn is_heavy(&self) -> bool {
@@ -70,6 +73,15 @@ impl Garbage {
     /// True if there is nothing to free.
     pub fn is_empty(&self) -> bool {
         self.removed.is_none()
+    }
+
+    /// False if there is nothing to free but a few small entries of flushed slots.
+    #[inline]
+    pub fn is_worth_a_thread(&self) -> bool {
+        self.removed.iter().flat_map(|values| &values.removed).any(|removed| match removed {
+            Removed::Slot(table) => table.len() > FEW || table.iter().any(Entry::is_large),
+            Removed::Entry(_) | Removed::Database(_) => true,
+        })
     }
 
     /// True if one of the removed values, slots or databases is so large that no client should wait

@@ -301,7 +301,12 @@ impl ClusterState {
             }
         }
         if has_effect {
+            let has_leader = self.prefers_one_successor() && !self.leads().is_empty();
             self.settle_slots(&reported_slots);
+            if has_leader {
+                // Otherwise the successor would hand the slots over to the planned owner.
+                self.rebalance();
+            }
         }
         Ok(has_effect)
     }

@@ -6,7 +6,7 @@
 //!
 //! 1. A slot's step depends only on the slot, its reports, its target, the members' standings, and
 //!    the members whose copies or snapshots are awaited. A second step with the same inputs changes
-//!    nothing.
+//!    nothing. Other slots' reports only decide between equal successors.
 //! 2. A change of the target, of a standing or of the awaited members settles all slots. The end of
 //!    a drain is the exception. But no slot lists the drained member, it was not up, and it stays
 //!    awaited while any slot lacks an owner.
@@ -34,6 +34,9 @@ impl ClusterState {
         let mut running = RunningMembers::new(&self.members, self.copies(), self.epoch);
         if slots.iter().any(|slot| self.slot(slot).owner.is_none()) {
             running.claims = self.claims();
+            if self.prefers_one_successor() {
+                running.leads = self.leads();
+            }
         }
         if !running.leaving.is_empty() && self.level() < levels::STAND_INS {
             running.leaving.clear();
@@ -87,6 +90,8 @@ pub(super) struct RunningMembers {
     /// The members of `up` that are eligible for slots.
     pub(super) assignable: Vec<NodeNumber>,
     pub(super) claims: Claims,
+    /// [`ClusterState::leads`], which decides between replicas at the same position.
+    pub(super) leads: BTreeMap<NodeNumber, usize>,
     /// The members that are shutting down. Empty if the cluster's level has no stand-ins.
     pub(super) leaving: Vec<NodeNumber>,
     pub(super) copies: usize,
@@ -111,6 +116,7 @@ impl RunningMembers {
             up: standing(Standing::Up).collect(),
             assignable,
             claims: Claims::default(),
+            leads: BTreeMap::new(),
             leaving: standing(Standing::Leaving).collect(),
             copies,
             draining: standing(Standing::Draining).collect(),

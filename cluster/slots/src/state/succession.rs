@@ -1,11 +1,34 @@
 //! Chooses the new owner of a slot that has lost its owner.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use super::settle::RunningMembers;
-use super::{Position, Slot};
+use super::{ClusterState, Placement, Position, Slot};
+use crate::release::levels;
 use crate::slots::{Holders, NodeNumber};
 use crate::steps;
+
+impl ClusterState {
+    /// True if the slots of a dead owner should all go to its most advanced replica. Replicas get their changes
+    /// at different times, and otherwise each of them would take some slots.
+    pub(super) fn prefers_one_successor(&self) -> bool {
+        self.placement() == Placement::Together && self.level() >= levels::BACKLOG
+    }
+
+    /// For each replica, the number of slots without an owner in which it is furthest, and another one is not.
+    pub(super) fn leads(&self) -> BTreeMap<NodeNumber, usize> {
+        let mut leads = BTreeMap::new();
+        for (_, reports) in self.reports.iter().filter(|(slot, _)| !self.slot(**slot).is_lost()) {
+            let positions = || reports.iter().map(|(_, position)| *position);
+            let furthest = positions().max().filter(|furthest| positions().any(|other| other < *furthest));
+            for (reporter, _) in reports.iter().filter(|(_, position)| Some(*position) == furthest) {
+                *leads.entry(*reporter).or_default() += 1;
+            }
+        }
+        leads
+    }
+}
 
 impl RunningMembers {
     /// Gives a slot without an owner to its successor: the replica with the highest position (the
@@ -38,6 +61,7 @@ impl RunningMembers {
                 *position,
                 slot.replicas.contains(claimant),
                 self.is_up(*claimant),
+                self.leads.get(claimant),
                 Reverse(rank(*claimant)),
                 Reverse(*claimant),
             )

@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use forebay::core::roles::Role;
-use forebay_cluster::SLOT_COUNT;
+use forebay::node::Node;
+use forebay_cluster::{SLOT_COUNT, slot_of};
 use forebay_store::DigestLimits;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Clients;
 use super::archive::REPLICATED;
@@ -15,6 +16,11 @@ use crate::run::fail;
 
 /// Entries that expire within this time are not compared, because the clocks differ by hours.
 const MARGIN: Duration = Duration::from_secs(12 * 3600);
+
+/// A batch leaves within 2 ms, and a healthy link takes a few more.
+const BATCH_ARRIVED: Duration = Duration::from_millis(20);
+
+const LOG_REPAIRED: Duration = Duration::from_secs(5);
 
 impl Clients {
     /// The keys are in a database of their own, because of FLUSHDB.
@@ -54,6 +60,32 @@ impl Clients {
         for (name, node) in nodes.iter().filter(|_| self.world.clock_jumped_at.get().is_zero()) {
             if node.member().is_some_and(|member| member.replication.counts().repaired.load(Relaxed) > 0) {
                 fail(format!("a replica at {name} had diverged"));
+            }
+        }
+    }
+
+    /// No change follows these, so a timer must send their batch. The links must be healthy.
+    pub(crate) async fn check_batches(&self) {
+        const KEY: &str = "last-batch";
+        let (nodes, slot) =
+            (self.world.members().into_iter().filter_map(|it| Some((it.name, it.node()?))), slot_of(KEY.as_bytes()));
+        let holders = Vec::from_iter(nodes.filter(|(_, node)| node.roles.get(slot) != Role::Away));
+        let (name, owner) =
+            holders.iter().find(|(_, node)| node.roles.get(slot).serves()).expect("the cluster is whole");
+        let position = |node: &Node| node.member().map(|member| member.replication.standing(slot).1);
+        // After a full disk, a log refuses writes until its next snapshot.
+        let _checked_below = timeout(LOG_REPAIRED, async {
+            while holders.iter().any(|(_, node)| node.snapshots.active_log().is_some_and(|log| log.is_failing())) {
+                sleep(BATCH_ARRIVED).await;
+            }
+        })
+        .await;
+        // A digest that is sent meanwhile would take the batch along.
+        for _ in 0..3 {
+            self.call(name, &format!("SET {KEY} 1; SET {KEY} 2")).await;
+            sleep(BATCH_ARRIVED).await;
+            if let Some((late, _)) = holders.iter().find(|(_, node)| position(node) != position(owner)) {
+                fail(format!("the last batch has not reached {late}"));
             }
         }
     }

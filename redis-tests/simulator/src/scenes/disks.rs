@@ -82,7 +82,7 @@ fn has(machine: &Machine, key: &str) -> bool {
     is_there && node.member().is_some_and(|member| member.replication.has_complete_data(slot))
 }
 
-async fn until(event: &str, has_happened: impl Fn() -> bool) {
+pub(super) async fn until(event: &str, has_happened: impl Fn() -> bool) {
     let end = now() + 20 * SECOND;
     while !has_happened() {
         assert!(now() < end, "the scene waits in vain until {event}");

@@ -77,6 +77,32 @@ fn power_failures_under_load_lose_no_acknowledged_write_and_tear_no_transaction(
 }
 
 #[test]
+fn a_killed_owner_and_its_return_from_the_log_need_no_full_sync() {
+    let mut cluster = Cluster::start(ClusterOptions::with("--appendonly yes --placement together"));
+    let owner = cluster.owner_of("key:0");
+    let others = cluster.others(owner);
+    let count = |cluster: &Cluster, name| others.iter().map(|node| cluster.nodes[*node].counter(name)).sum::<u64>();
+    let mut client = cluster.nodes[owner].connect();
+    client.run_all((0..300).map(|at| format!("SET key:{at} before")));
+    assert_eq!(client.command("WAITAOF 1 2 0"), Reply::Array(vec![Reply::Integer(1), Reply::Integer(2)]));
+    let full_syncs = count(&cluster, "slots_sent_whole");
+
+    cluster.nodes[owner].kill();
+    let mut client = cluster.nodes[others[0]].connect();
+    (200..400).for_each(|at| client.await_reply(&format!("SET key:{at} after"), &Reply::ok()));
+    cluster.nodes[owner].restart();
+    cluster.await_settled();
+    assert_eq!(count(&cluster, "slots_sent_whole"), full_syncs);
+    assert!(count(&cluster, "slots_caught_up") > 0);
+
+    let mut reader = cluster.nodes[owner].connect();
+    assert_eq!(reader.command("READONLY"), Reply::ok());
+    for at in 0..400 {
+        assert_eq!(reader.command(&format!("GET key:{at}")), Reply::bulk(if at < 200 { "before" } else { "after" }));
+    }
+}
+
+#[test]
 fn waitaof_syncs_the_replicas_whose_logs_repair_a_damaged_one() {
     let disk = FaultyDisk::build();
     let mut cluster = start_on(&disk, "--appendfsync no");

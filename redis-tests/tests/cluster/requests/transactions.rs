@@ -109,24 +109,25 @@ fn read_pair(client: &mut Connection, pair: &[String; 2]) -> Option<i64> {
     values[0].words().parse().ok()
 }
 
-/// A replica that has missed a command gets its changes by full syncs, a few entries at a time.
+/// A replica that has missed a command gets its changes slot by slot. If they are too long for the backlog, a full
+/// sync brings a few entries at a time.
 #[test]
 fn a_replica_that_catches_up_shows_all_changes_of_a_command_or_none() {
     let options = ClusterOptions::with("--placement together --replica-reads off --node-timeout 10s");
     let cluster = Cluster::start(ClusterOptions { has_link_proxies: true, ..options });
-    for prefix in ["{one-slot}", "many-slots"] {
+    for (prefix, width, counter) in [("{one-slot}", 100, "slots_sent_whole"), ("many-slots", 1, "slots_caught_up")] {
         let keys: Vec<String> = (0..10_000).map(|key| format!("{prefix}:{key}")).collect();
         let owner = cluster.owner_of(&keys[0]);
         let replica = cluster.others(owner)[0];
         let (mut writer, mut reader) = (cluster.nodes[owner].connect(), cluster.nodes[replica].connect());
         assert_eq!(reader.command("READONLY"), Reply::ok());
-        let mset = |value| format!("MSET {} {value}", keys.join(&format!(" {value} ")));
+        let mset = |value: u32| format!("MSET {} {value:0width$}", keys.join(&format!(" {value:0width$} ")));
         let mget = format!("MGET {}", keys.iter().step_by(200).cloned().collect::<Vec<_>>().join(" "));
-        let full_syncs = || cluster.nodes[owner].counter("slots_sent_whole");
+        let syncs = || cluster.nodes[owner].counter(counter);
         assert_eq!(writer.command(&mset(0)), Reply::ok());
         assert_eq!(writer.command("WAIT 2 30000"), Reply::Integer(2));
 
-        let (before, mut value) = (full_syncs(), 0);
+        let (before, mut value) = (syncs(), 0);
         // If the link is back before its proxy has read the change, the replica misses nothing.
         let has_missed_a_change = eventually(TIMEOUT, || {
             value += 1;
@@ -143,7 +144,7 @@ fn a_replica_that_catches_up_shows_all_changes_of_a_command_or_none() {
                 }
                 assert_eq!(synced.join().expect("WAIT returns"), Reply::Integer(2));
             });
-            full_syncs() > before
+            syncs() > before
         });
         assert!(has_missed_a_change, "{prefix}");
     }

@@ -27,6 +27,8 @@ impl LocalMember {
         self.replication.clocks.are_sent.store(level >= levels::OWNER_CLOCKS, Relaxed);
         self.replication.sends_pieces.store(level >= levels::SYNC_IN_PIECES, Relaxed);
         self.replication.asks_for_syncs.store(level >= levels::APPEND_ONLY_LOG, Relaxed);
+        self.replication.backlog.is_on.store(level >= levels::BACKLOG, Relaxed);
+        self.replication.sends_batches.store(level >= levels::BACKLOG, Relaxed);
         self.replication.is_together.store(state.placement() == Placement::Together, Relaxed);
     }
 }

@@ -196,8 +196,8 @@ impl Scheduler {
             if tasks.has_nested.take() {
                 tasks.wake_for(&tasks.postponed.take());
             }
-            let timeout =
-                if !linger.is_holding() && self.woken.sleep_unless_any() { None } else { Some(Duration::ZERO) };
+            let may_sleep = !linger.is_holding() && self.woken.sleep_unless_any();
+            let timeout = if may_sleep { inline::longest_sleep() } else { Some(Duration::ZERO) };
             match poll.borrow_mut().poll(&mut events, timeout) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => events.clear(),
                 outcome => outcome?,

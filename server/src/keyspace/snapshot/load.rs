@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use forebay_cluster::state::{ClusterState, Position, SlotSet, SnapshotMark};
-use forebay_cluster::{SLOT_COUNT, files};
+use forebay_cluster::{SLOT_COUNT, files, levels};
 use forebay_journal::segments;
 use tracing::{error, info, warn};
 
@@ -79,7 +79,7 @@ pub async fn adopt(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>, state: &Clu
     let (Some(member), Some(head)) = (snapshots.core.member(), snapshots.file.lock().clone()) else { return };
     let is_own = head.cluster == Some(state.cluster());
     if is_own && state.snapshot_mark(&snapshots.core.identity.node_id) != SnapshotMark::None {
-        return;
+        return reserve_copies(snapshots, &head, state);
     }
     if !has_no_peers || state.members().nth(1).is_some() {
         return set_aside_unused(snapshots, "this cluster does not know it");
@@ -100,6 +100,39 @@ pub async fn adopt(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>, state: &Clu
     }
 }
 
+/// Reserves the slots that other nodes still have for [`load_copies`], if the log has them. A snapshot alone is
+/// usually older than the owners' backlogs.
+fn reserve_copies(snapshots: &Snapshots, head: &FileHead, state: &ClusterState) {
+    let (core, has_log) = (&snapshots.core, head.log.is_some() && snapshots.active_log().is_some());
+    let Some((member, here)) = core.member().zip(state.member_by_id(&core.identity.node_id)) else { return };
+    let is_only_replica = state.awaits(here.number) && state.slots_waiting_for(here.number).is_empty();
+    if !has_log || !is_only_replica || state.level() < levels::BACKLOG {
+        return;
+    }
+    let is_wanted = |slot: &u16| {
+        let listed = state.slot(*slot);
+        (listed.owner.is_none() || listed.syncing.contains(&here.number)) && snapshots.may_have(head, *slot)
+    };
+    let lock = |slot| core.store.lock(slot, core.clock.unix_millis());
+    let begins = |slot: &u16| member.replication.begin_restore(&mut lock(*slot), *slot, FOREIGN);
+    let slots: SlotSet = (0..SLOT_COUNT).filter(is_wanted).filter(begins).collect();
+    if !slots.is_empty() {
+        member.replication.begin_loading_copies();
+        *snapshots.reserved_copies.lock() = Some(slots);
+    }
+}
+
+/// Loads the reserved slots, so that they need only the changes that they have missed. Meanwhile the node
+/// forwards requests.
+pub async fn load_copies(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>) {
+    let (slots, member) = (snapshots.reserved_copies.lock().clone(), snapshots.core.member());
+    if let Some((slots, member)) = slots.zip(member) {
+        load(snapshots, host, slots, Source::Copies).await;
+        *snapshots.reserved_copies.lock() = None;
+        member.replication.end_loading_copies();
+    }
+}
+
 /// Loads those of the lost slots for which the disk is newer than this node's memory.
 pub async fn load_lost(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>, lost: &[u16]) {
     let (head, member) = (snapshots.file.lock().clone(), snapshots.core.member());
@@ -112,6 +145,8 @@ pub async fn load_lost(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>, lost: &
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Own,
+    /// As `Own`, for slots that are reserved already, and that other nodes have, too.
+    Copies,
     Foreign,
 }
 
@@ -129,10 +164,12 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     let (Some(path), Some(head)) = (&snapshots.path, snapshots.file.lock().clone()) else { return false };
     let replication = snapshots.core.member().map(|member| &member.replication);
     let lock = |slot| snapshots.core.store.lock(slot, snapshots.core.clock.unix_millis());
-    let in_cluster = |position: Position| if source == Source::Own { position.max(FOREIGN) } else { FOREIGN };
+    let in_cluster = |position: Position| if source == Source::Foreign { FOREIGN } else { position.max(FOREIGN) };
     // The log follows this node's memory, so it is never newer than a slot that is still there.
     let saved = |slot: u16| in_cluster(head.positions[usize::from(slot)]);
-    let begins = |slot: &u16| replication.is_none_or(|it| it.begin_restore(&mut lock(*slot), *slot, saved(*slot)));
+    let begins = |slot: &u16| {
+        source == Source::Copies || replication.is_none_or(|it| it.begin_restore(&mut lock(*slot), *slot, saved(*slot)))
+    };
     let slots: SlotSet = slots.iter().filter(|slot| snapshots.may_have(&head, *slot)).filter(begins).collect();
     if slots.is_empty() {
         return true;
@@ -141,7 +178,7 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     snapshots.core.gates.is_restoring.store(true, Relaxed);
     budget::note_transfer();
     let before = snapshots.core.store.counters();
-    let result = Reader::new(snapshots, &head, &slots).read(path, host);
+    let result = Reader::new(snapshots, &head, &slots, source == Source::Copies).read(path, host);
     let after = snapshots.core.store.counters();
     for slot in slots.iter() {
         let contents = result.as_ref().ok().filter(|it| it.positions[usize::from(slot)] != Position::default());
@@ -167,14 +204,17 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     } else {
         info!(keys, expired, names = names_count, ?took, "loaded the snapshot");
     }
+    snapshots.loaded_keys.fetch_add(keys, Relaxed);
+    snapshots.expired_keys.fetch_add(expired, Relaxed);
+    if source == Source::Copies {
+        return true;
+    }
     let is_exceeded = |budget| memory::used() > budget + budget / TOLERATED_EXCESS;
     if snapshots.core.settings.memory_budget().is_some_and(is_exceeded)
         || after.evicted_persistent > before.evicted_persistent
     {
         keep_oversized(snapshots, path, &head);
     }
-    snapshots.loaded_keys.fetch_add(keys, Relaxed);
-    snapshots.expired_keys.fetch_add(expired, Relaxed);
     snapshots.names.lock().extend(names);
     snapshots.status.send_modify(|status| status.changes = after.changes);
     true

@@ -1,5 +1,6 @@
 //! Reads slots from the snapshot, and then from its append-only log, into the store.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,6 +24,10 @@ pub(super) struct Reader<'r> {
     groups: Option<Arc<Groups>>,
     /// True if keys that look like rows of a table hold that table back.
     may_hold: bool,
+    /// True if other nodes have newer data of the slots, which may lack such keys.
+    are_copies: bool,
+    /// True if such a key was left out for that reason.
+    is_void: Cell<bool>,
 }
 
 /// The result for the wanted slots.
@@ -41,10 +46,23 @@ pub(super) struct Contents {
 }
 
 impl<'r> Reader<'r> {
-    pub(super) fn new(snapshots: &'r Snapshots, head: &'r FileHead, wanted: &'r SlotSet) -> Reader<'r> {
+    pub(super) fn new(
+        snapshots: &'r Snapshots,
+        head: &'r FileHead,
+        wanted: &'r SlotSet,
+        are_copies: bool,
+    ) -> Reader<'r> {
         let groups = snapshots.cache.origin.as_ref().map(|origin| origin.groups());
         let is_own = head.cluster == snapshots.core.member().and_then(|member| member.membership.cluster());
-        Reader { snapshots, head, wanted, groups, may_hold: is_own && snapshots.core.may_hold_tables() }
+        Reader {
+            snapshots,
+            head,
+            wanted,
+            groups,
+            may_hold: is_own && snapshots.core.may_hold_tables(),
+            are_copies,
+            is_void: false.into(),
+        }
     }
 
     pub(super) fn read(&self, path: &Path, host: &dyn Host) -> Result<Contents, Unreadable> {
@@ -64,7 +82,10 @@ impl<'r> Reader<'r> {
             differences: 0,
         };
         log.replay(start.segment, &mut replay)?;
-        let LogReplay { positions, interrupted, changes, differences, .. } = replay;
+        let LogReplay { mut positions, interrupted, changes, differences, .. } = replay;
+        if self.is_void.get() {
+            positions.fill(Position::default());
+        }
         if differences > 0 {
             error!(
                 "{differences} commands of the append-only log had another result this time, so their keys may be wrong"
@@ -123,6 +144,10 @@ impl<'r> Reader<'r> {
         let is_row = |groups: &&Arc<Groups>| belongs_to_the_database(self.snapshots, groups, db, key);
         let Some(groups) = self.groups.as_ref().filter(is_row) else { return true };
         let Some(table) = groups.rules_of(key).filter(|it| self.may_hold && it.group.is_of_table) else { return false };
+        if self.are_copies {
+            self.is_void.set(true);
+            return false;
+        }
         self.snapshots.cache.groups.contested.lock().entry(table.group.name.clone()).or_insert_with(|| shown_key(key));
         true
     }

@@ -29,6 +29,7 @@ pub async fn offer(snapshots: Arc<Snapshots>, host: Arc<dyn Host>, membership: A
     loop {
         // This epoch has been applied, so the node's roles are those of the state.
         let epoch = *changes.borrow_and_update();
+        load::load_copies(&snapshots, &host).await;
         let (state, number) = (Arc::clone(&membership.state().borrow()), *numbers.borrow());
         let is_done = match number.filter(|_| state.epoch() == epoch && snapshots.core.topology.load().here().is_some())
         {

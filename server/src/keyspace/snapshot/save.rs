@@ -146,6 +146,9 @@ fn lacks_slots(snapshots: &Snapshots, head: &FileHead, former: Option<&FileHead>
     let topology = snapshots.core.topology.load();
     // An owner's writes may be nowhere else, so it saves even a part of the slots.
     let needs_all = topology.is_together() && !(0..SLOT_COUNT).any(|slot| topology.is_here(slot));
+    if needs_all && (0..SLOT_COUNT).any(|slot| member.replication.is_behind(slot)) {
+        return true;
+    }
     (0..SLOT_COUNT).filter(|slot| !head.has(*slot)).any(|slot| {
         let is_assigned = member.replication.standing(slot).0 != Duty::Away;
         let is_needed = topology.owner_of(slot).is_none() || is_assigned && terms.keeps_all_slots;

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::Position;
-use forebay_store::{Key, Keyspace, SlotCursor};
+use forebay_store::{KEPT, Key, Keyspace, SlotCursor, VisitedEntry};
 
 use super::{AppendOnlyLog, LoggedKey, Rotation};
 use crate::base::guards::Guard;
@@ -86,7 +86,7 @@ impl Replication {
                 aof.update(|buffer| buffer.note_promotion());
                 self.log_position(keyspace, log, slot);
             }
-            (_, duty) => self.set_incomplete(aof, slot, duty != Duty::Away && !log.is_logged),
+            (_, duty) => self.set_incomplete(aof, slot, duty != Duty::Away && (!log.is_logged || log.is_behind)),
         }
     }
 
@@ -106,7 +106,20 @@ impl Replication {
         } else {
             aof.leave_out();
         }
-        self.set_incomplete(aof, slot, !is_own && !log.is_logged);
+        self.log_completeness(log, slot);
+    }
+
+    /// Tells the log whether a replica is complete in it. During a partial sync it is not, because other slots
+    /// may have later parts of a transaction.
+    pub(in crate::replication) fn log_completeness(&self, log: &SlotLog, slot: u16) {
+        if let Some(aof) = self.aof() {
+            self.set_incomplete(aof, slot, !log.is_owner() && (!log.is_logged || log.is_behind));
+        }
+    }
+
+    /// False for an entry that neither a snapshot nor a log has.
+    pub(in crate::replication) fn is_on_disks(&self, entry: &VisitedEntry<'_>) -> bool {
+        self.aof().map_or(entry.filled_by().is_none() && entry.db() != KEPT, |aof| aof.takes(entry))
     }
 
     /// Notes that a replica needs a full sync. The log keeps the former content until that has ended.
@@ -193,13 +206,17 @@ impl AppendOnlyLog {
         rest
     }
 
+    fn takes(&self, entry: &VisitedEntry<'_>) -> bool {
+        entry.filled_by().is_none() && (self.kind_of)(entry.db(), entry.key()) != LoggedKey::Never
+    }
+
     /// The records for all entries of the slot. `None` if the buffer has no room for them.
     fn copy_of_slot(&self, keyspace: &Keyspace<'_>, slot: u16, position: Position) -> Option<Vec<u8>> {
         let (room, mut records) = (self.buffer.lock().room_for_slot(), Vec::new());
         Record::Begin { slot, assigned_at: 0, position }.write(&mut records);
         let mut fits = records.len() <= room;
         keyspace.visit_slot(slot, SlotCursor::default(), &mut |entry| {
-            if fits && entry.filled_by().is_none() && (self.kind_of)(entry.db(), entry.key()) != LoggedKey::Never {
+            if fits && self.takes(&entry) {
                 fits = records.len() + entry.allocated(SAMPLES) <= room;
                 if fits {
                     Writer::put(&mut records, (slot, position.sequence), (entry.db(), entry.key()), |out| {

@@ -10,7 +10,7 @@ fn parts() -> impl Strategy<Value = Parts> {
     let bytes = prop::collection::vec(any::<u8>(), 0..200);
     let number = || prop_oneof![0..300u64, any::<u64>()];
     let numbers = (number(), number(), number(), number()).prop_map(|(a, b, c, d)| [a, b, c, d]);
-    (0..15u8, 0..16384u16, numbers, any::<u16>(), prop::collection::vec(bytes, 2..10))
+    (0..16u8, 0..16384u16, numbers, any::<u16>(), prop::collection::vec(bytes, 2..10))
 }
 
 fn record((kind, slot, [a, b, c, d], db, bytes): &Parts) -> Record<'_> {
@@ -49,6 +49,7 @@ fn record((kind, slot, [a, b, c, d], db, bytes): &Parts) -> Record<'_> {
             let lasts = Duration::from_millis(*a);
             Record::Lease { terms: LeaseTerms { lasts, owners_time: *b as i64, has_current_reads: c % 2 == 0 } }
         }
+        14 => Record::Continue { slot, since: *c, position },
         _ => Record::Digest { slot, sequence: *a, horizon: *b as i64, digest: *c },
     }
 }
@@ -65,7 +66,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(mut bytes in prop::collection::vec(any::<u8>(), 0..60), kind in 0..16u8) {
+    fn any_bytes_are_read_or_refused(mut bytes in prop::collection::vec(any::<u8>(), 0..60), kind in 0..=Kind::ALL.len() as u8) {
         if let Some(first) = bytes.first_mut() {
             *first = kind;
         }
@@ -92,7 +93,9 @@ proptest! {
         let shortage = Shortage::SCOPES.get(usize::from(slot % 4)).map(|&scope| Shortage { bytes: (records % 2047 + 1) * 1024, scope });
         let processed = ReplicaReply::Processed { records, has_readers: slot % 3 == 1, shortage };
         let of_leases = [ReplicaReply::Want { slot }, ReplicaReply::Return { slot }, ReplicaReply::Renew];
-        for reply in [processed, ReplicaReply::Diverged { slot }, refused].into_iter().chain(of_leases) {
+        let lag = Lag { position: Position { epoch: records / 2, sequence: records / 3 }, is_restored: slot % 2 == 0 };
+        let behind = ReplicaReply::Behind { slot, record: records, lag };
+        for reply in [processed, ReplicaReply::Diverged { slot }, behind, refused].into_iter().chain(of_leases) {
             let mut bytes = Vec::new();
             reply.write(&mut bytes);
             prop_assert_eq!(ReplicaReply::read(&Bytes::from(bytes).slice(LENGTH..)), Ok(reply));

@@ -207,6 +207,10 @@ impl ReadLease {
         self.postponed.lock().insert(slot);
     }
 
+    pub(in crate::replication) fn has_postponed(&self) -> bool {
+        !self.postponed.lock().is_empty()
+    }
+
     pub(super) fn take_postponed(&self) -> SlotSet {
         std::mem::take(&mut self.postponed.lock())
     }

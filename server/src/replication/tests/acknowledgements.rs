@@ -140,8 +140,9 @@ fn a_flush_skips_an_empty_slot_only_if_its_replicas_have_all_removals() {
         assert!(flush().is_empty());
         owner.replication.acknowledged(&owner.execute(0, &[b"set", b"{a}1", b"v"]), 1).await;
         owner.execute(0, &[b"del", b"{a}1"]);
-        let recorded = flush();
+        let (position, recorded) = (owner.replication.standing(slot), flush());
         assert_eq!((recorded.marks.len(), owner.replication.replicas_with(&recorded)), (1, 0));
+        assert_eq!(owner.replication.standing(slot), position, "the removal under way is enough");
         owner.replication.acknowledged(&recorded, 1).await;
         assert!(flush().is_empty());
     });

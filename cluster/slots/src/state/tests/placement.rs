@@ -56,6 +56,27 @@ fn one_node_owns_all_slots_until_it_fails_or_leaves() {
 }
 
 #[test]
+fn the_replica_that_is_ahead_in_one_slot_takes_over_all() {
+    for ahead in 0..2 {
+        let mut world = together(3);
+        world.apply(StateChange::raise_level(levels::BACKLOG));
+        let (owner, replicas) = holders(&world.state);
+        world.crash(owner);
+        for number in replicas.iter().copied() {
+            let position =
+                |slot| Position { epoch: 1, sequence: 1 + u64::from(slot == 7 && number == replicas[ahead]) };
+            let positions = (0..SLOT_COUNT).map(|slot| (slot, position(slot))).collect();
+            let (incarnation, epoch) = (world.incarnation(number), world.state.epoch());
+            world.apply(StateChange::Report { number, incarnation, positions, epoch });
+        }
+        assert!(world.state.slots().all(|(_, slot)| slot.owner == Some(replicas[ahead])));
+        assert_eq!(world.state.slot(7).syncing[..], [replicas[1 - ahead]]);
+        world.settle();
+        assert_eq!(holders(&world.state).0, replicas[ahead]);
+    }
+}
+
+#[test]
 fn slots_that_were_together_are_spread_again() {
     let mut world = together(3);
     world.apply(StateChange::place(Placement::Spread));

@@ -20,11 +20,15 @@ use super::report::KeyReport;
 use super::samples::sampler::{PERIOD, SampledChange};
 use super::samples::{AGES, Place, Verdict};
 use super::verdict::{judge_differing_replica, judge_owner, judge_replica};
+use crate::base::beat;
 use crate::cache::Cache;
 
 /// The interval at which the meter looks for samples that are due. So a check can be late by this
 /// much.
 const TICK: Duration = Duration::from_millis(50);
+
+/// A check may wait for one part in this many of its age, so that it shares the messages of another check.
+const SLACK: u32 = 10;
 
 /// The most keys in one question to a node.
 const MAX_KEYS_PER_ROUND: usize = 64;
@@ -65,24 +69,21 @@ pub async fn measure(cache: Arc<Cache>) -> Infallible {
     let mut waiting: [VecDeque<Sample>; AGES.len()] = Default::default();
     let mut rounds = FuturesUnordered::new();
     let mut log = StaleLog::default();
-    let mut ticks = crate::base::beat::every(TICK);
-    let mut period_ends = Instant::now();
+    let (mut period_ends, mut now) = (Instant::now(), Instant::now());
     loop {
+        let tick = beat::next(TICK, now);
+        let is_needed = rounds.len() < MAX_ROUNDS && has_urgent(&waiting, tick);
         tokio::select! {
-            _ = ticks.tick() => {
-                let now = Instant::now();
+            () = tokio::time::sleep_until(if is_needed { tick } else { period_ends }.into()) => {
+                now = Instant::now();
                 if now >= period_ends {
-                    period_ends = now + PERIOD;
+                    period_ends = beat::next(PERIOD, now);
                     let rate = cache.core.settings.freshness_samples.load(Relaxed);
                     let changes = cache.freshness.meter.take_samples(rate);
                     waiting[0].extend(changes.into_iter().map(|change| Sample { change, age: 0, fresh: None }));
                 }
-                while rounds.len() < MAX_ROUNDS {
-                    let due = take_due(&mut waiting, now);
-                    if due.is_empty() {
-                        break;
-                    }
-                    rounds.push(check(&cache, due));
+                while rounds.len() < MAX_ROUNDS && has_urgent(&waiting, now) {
+                    rounds.push(check(&cache, take_due(&mut waiting, now)));
                 }
             }
             Some((checked, stale)) = rounds.next(), if !rounds.is_empty() => {
@@ -95,6 +96,14 @@ pub async fn measure(cache: Arc<Cache>) -> Infallible {
             }
         }
     }
+}
+
+/// True if a check cannot wait for the next tick.
+fn has_urgent(waiting: &[VecDeque<Sample>], now: Instant) -> bool {
+    waiting.iter().zip(AGES).any(|(samples, (age, _))| {
+        let latest = age + (age / SLACK).saturating_sub(TICK);
+        samples.front().is_some_and(|sample| now.saturating_duration_since(sample.change.known) >= latest)
+    })
 }
 
 /// Takes the samples that are old enough for their next check, but at most [`MAX_KEYS_PER_ROUND`].

@@ -43,6 +43,8 @@ pub(super) fn forebay(report: &mut Report<'_>) {
             ("effects_recorded", counts.recorded.load(Relaxed)),
             ("effects_carried_out", counts.carried_out.load(Relaxed)),
             ("slots_sent_whole", counts.slots_sent.load(Relaxed)),
+            ("slots_caught_up", counts.caught_up.load(Relaxed)),
+            ("replication_backlog_bytes", member.replication.backlog.bytes() as u64),
             ("copies_repaired", counts.repaired.load(Relaxed)),
             ("replication_queue_bytes", member.replication.queued_bytes() as u64),
             ("lost_slots", member.health.lost_slots()),

@@ -111,6 +111,11 @@ fn replication(member: &LocalMember, families: &mut Families) {
         ("forebay_replication_applied_total", "Records that replicas on this node have applied.", &counts.carried_out),
         ("forebay_replication_full_syncs_total", "Slots that this node began to send whole.", &counts.slots_sent),
         (
+            "forebay_replication_partial_syncs_total",
+            "Slots whose missed changes this node sent from its backlog.",
+            &counts.caught_up,
+        ),
+        (
             "forebay_replication_repairs_total",
             "Full syncs that replicas on this node requested because they had diverged.",
             &counts.repaired,
