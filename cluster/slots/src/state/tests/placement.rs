@@ -58,8 +58,12 @@ fn one_node_owns_all_slots_until_it_fails_or_leaves() {
 #[test]
 fn the_replica_that_is_ahead_in_one_slot_takes_over_all() {
     for ahead in 0..2 {
-        let mut world = together(3);
-        world.apply(StateChange::raise_level(levels::BACKLOG));
+        let mut world = World::new(3);
+        world.apply(StateChange::begin(levels::BACKLOG, Placement::Together));
+        for node in 0..3 {
+            world.start(Description { version: "0.15.0".to_owned(), ..description(node) });
+        }
+        world.settle();
         let (owner, replicas) = holders(&world.state);
         world.crash(owner);
         for number in replicas.iter().copied() {
