@@ -20,6 +20,11 @@ impl<const LINES: usize> LogLimit<LINES> {
         *lines += 1;
         *lines <= LINES
     }
+
+    /// True if [`Self::allows`] would return false. This counts no line.
+    pub fn is_reached(&self, now: Instant) -> bool {
+        self.0.lock().is_some_and(|(began, lines)| lines >= LINES && now.saturating_duration_since(began) < PERIOD)
+    }
 }
 
 #[cfg(test)]
@@ -29,7 +34,12 @@ mod tests {
     #[test]
     fn the_limit_begins_anew_after_a_minute() {
         let (limit, start) = (LogLimit::<2>::default(), Instant::now());
-        let allowed = [0, 1, 2, 59, 60, 61, 62].map(|seconds| limit.allows(start + Duration::from_secs(seconds)));
+        let allowed = [0, 1, 2, 59, 60, 61, 62].map(|seconds| {
+            let now = start + Duration::from_secs(seconds);
+            let (is_reached, allows) = (limit.is_reached(now), limit.allows(now));
+            assert_ne!(is_reached, allows);
+            allows
+        });
         assert_eq!(allowed, [true, true, false, false, true, true, false]);
     }
 }

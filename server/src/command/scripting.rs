@@ -6,6 +6,7 @@ pub(crate) mod script;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 use forebay_resp::{Args, Reply};
 use forebay_script::{Input, LuaHost, Script, ScriptError, ScriptFlags, Sha, Vm};
@@ -18,6 +19,7 @@ use crate::command::call::command::Command;
 use crate::command::call::spec::{Categories, Code, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::keyspace::upkeep::room;
 use crate::node::Node;
+use crate::redis::scripts::cache::ScriptOrigin;
 use crate::redis::scripts::request::{MissingScript, ScriptKind, ScriptTask};
 use crate::redis::scripts::{memory_limit, with_vm};
 use host::ScriptHost;
@@ -90,6 +92,14 @@ pub(super) fn require_scripts<'a>(
     Err(CommandError::Restart)
 }
 
+/// True if no other node gets this new script, and compiling it holds the locks only briefly. The run then
+/// need not be repeated.
+fn stays_here(node: &Node, source: &[u8]) -> bool {
+    /// Compiling this many bytes takes about a tenth of a millisecond.
+    const SHORT: usize = 1024;
+    source.len() <= SHORT && node.scripts.share_limit.is_reached(Instant::now())
+}
+
 fn cached(node: &Node, code: Code, argument: &[u8]) -> Option<Arc<Script>> {
     let name = if code == Code::Source { Sha::of(argument) } else { Sha::parse(argument)? };
     node.scripts.cache.read().get(&name)
@@ -103,6 +113,11 @@ fn evaluate(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comm
     let input = read_input(call, CommandError::NotAnInteger)?;
     let script = match code.and_then(|code| cached(call.node, code, call.arg(1))) {
         Some(script) => script,
+        None if code == Some(Code::Source) && stays_here(call.node, call.arg(1)) => {
+            let script = Arc::new(Script::compile(call.arg(1))?);
+            call.node.scripts.cache.write().insert(Arc::clone(&script), ScriptOrigin::Eval);
+            script
+        }
         None => {
             // A transaction has sought its scripts before its first command.
             if !keyspace.has_changed() {
