@@ -343,6 +343,12 @@ impl Replication {
         self.log(slot).lock().position != Position::default()
     }
 
+    /// True if this node's replica of the slot may lack entries that the owner has, until a full sync has ended.
+    pub fn lacks_entries(&self, slot: u16) -> bool {
+        let log = self.log(slot).lock();
+        log.skips_digests || log.resync.is_some()
+    }
+
     /// True if this node's data of the slot may have only a part of a command's changes, because a
     /// full sync has replaced some entries, or an effect has failed.
     pub fn is_between_positions(&self, slot: u16) -> bool {

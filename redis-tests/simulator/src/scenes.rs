@@ -98,6 +98,8 @@ pub(crate) enum Scene {
     TornTransaction,
     /// A watched key changes before EXEC
     WatchedKey,
+    /// A READONLY client reads a key that only its replica has evicted
+    ReadAfterEviction,
     /// A client reads at a slow replica after the reply to a write
     ReadAfterWrite,
     /// The same after a message that was published behind the write
@@ -161,7 +163,7 @@ impl Scene {
             | Scene::StalledFeed => rows,
             Scene::ForgottenChange => Plan { read_replicas: 1, ..rows },
             Scene::LaggingReadReplica => Plan { read_replicas: 2, row_ttl: "100ms", ..rows },
-            Scene::IsolatedOwner | Scene::TornTransaction | Scene::WatchedKey => keys,
+            Scene::IsolatedOwner | Scene::TornTransaction | Scene::WatchedKey | Scene::ReadAfterEviction => keys,
             Scene::ReadAfterWrite
             | Scene::ReadAfterMessage
             | Scene::ReadAfterListing
@@ -213,6 +215,7 @@ impl Scene {
             Scene::IsolatedOwner => stage().isolated_owner(faults).await,
             Scene::TornTransaction => stage().torn_transaction(faults).await,
             Scene::WatchedKey => stage().watched_key().await,
+            Scene::ReadAfterEviction => stage().read_after_eviction().await,
             Scene::ReadAfterWrite => stage().read_after_write().await,
             Scene::ReadAfterMessage => stage().read_after_message().await,
             Scene::ReadAfterListing => stage().read_after_listing().await,

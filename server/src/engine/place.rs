@@ -164,6 +164,7 @@ impl Engine {
             && self.node.time_of_replicas(session.now) + clocks::TOLERATED >= session.now
             && !command.spec.flags.contains(Flags::OTHER_KEYS)
             && self.missing(keyspace, session, request, keys).is_none()
+            && !self.may_have_evicted(keyspace, keys)
             && !sweep::may_be_former(&self.node.cache, keyspace, keys);
         match route::choose(&self.node, topology, session, command, keys, from_replicas)? {
             Route::Here if self.lacks_replicas(command, keys) => {
@@ -189,6 +190,12 @@ impl Engine {
             }
             Route::Nowhere(step) => Ok(Some(step)),
         }
+    }
+
+    /// True if a key is missing from a replica here that has lost entries which its owner keeps.
+    fn may_have_evicted(&self, keyspace: &mut Keyspace<'_>, keys: &[Key<'_>]) -> bool {
+        let Some(member) = self.node.member() else { return false };
+        keys.iter().any(|key| keyspace.peek(key).is_none() && member.replication.lacks_entries(key.slot()))
     }
 
     /// True if the command writes, and fewer than `--min-acks` nodes would get the write.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use forebay_cluster::slot_of;
 use forebay_redis_tests::reply::Reply;
 use tokio::time::sleep;
 
@@ -49,6 +50,19 @@ impl Stage {
         if !watcher.call("EXEC").await.is_nil() {
             fail(format!("two writes have replaced the same number in {key}"));
         }
+    }
+
+    pub(super) async fn read_after_eviction(&self) {
+        let (name, node) = (self.old_key("key").await, self.replica.node().expect("the cluster is whole"));
+        let key = node.store.key(0, slot_of(name.as_bytes()), name.as_bytes());
+        node.store.lock(key.slot(), node.clock.unix_millis()).discard(&key);
+        node.member().expect("a member").replication.record_eviction(key.slot(), key.db(), key.bytes());
+        let mut reader = Session::open(self.replica.name, OPEN_PORT).await;
+        reader.call("READONLY").await;
+        if reader.call(&format!("GET {name}")).await != Reply::bulk("old") {
+            fail(format!("{name} exists, but a replica that has evicted it says otherwise"));
+        }
+        self.write(self.owner, &name, "new").await;
     }
 
     /// Isolates the owner, and waits until another node serves the key.
