@@ -4,8 +4,11 @@ import itertools
 import json
 import random
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
 
 import redis
 from redis.backoff import NoBackoff
@@ -31,6 +34,19 @@ invalidated_by = ["events(id)"]
 """
 
 
+@dataclass
+class Failure:
+    request: str
+    text: str
+    node: str
+    ended: datetime
+    seconds: float
+
+    def __str__(self) -> str:
+        """The time is in UTC, as in the nodes' logs."""
+        return f"{self.ended:%H:%M:%S.%f} {self.request} at {self.node}, after {self.seconds:.3f} s: {self.text}"
+
+
 class Load:
     def __init__(self, address: Callable[[], str], password: str) -> None:
         self.address, self.password = address, password
@@ -38,7 +54,7 @@ class Load:
         self.acknowledged: dict[str, list[int]] = {request.__name__: [] for request in self.requests}
         self.taken: list[int] = []
         self.wrong_rows: list[str] = []
-        self.errors: Counter[str] = Counter()
+        self.failures: list[Failure] = []
         self.stopping = threading.Event()
         self.threads = [threading.Thread(target=self.repeat, args=[request]) for request in self.requests]
 
@@ -64,13 +80,15 @@ class Load:
         for number in itertools.count():
             if self.stopping.wait(PAUSE):
                 return
+            began = time.monotonic()
             try:
                 client = client or self.connect()
                 request(client, number)
                 self.acknowledged[request.__name__].append(number)
             except (redis.RedisError, ConnectionError) as error:
-                kind = str(error).split()[0] if isinstance(error, redis.ResponseError) else type(error).__name__
-                self.errors[f"{request.__name__}: {kind}"] += 1
+                node = client.get_connection_kwargs()["host"] if client else "no node"
+                ended, seconds = datetime.now(UTC), time.monotonic() - began
+                self.failures.append(Failure(request.__name__, text_of(error), node, ended, seconds))
                 client = None
 
     def push(self, client: redis.Redis, number: int) -> None:
@@ -96,4 +114,12 @@ class Load:
 
     def summary(self) -> str:
         counts = {name: len(numbers) for name, numbers in self.acknowledged.items()}
-        return f"acknowledged: {counts}\nfailed: {dict(sorted(self.errors.items()))}"
+        texts = Counter(f"{failure.request}: {failure.text}" for failure in self.failures)
+        totals = [f"{count:6} {text}" for text, count in sorted(texts.items())]
+        head = [f"acknowledged: {counts}", f"failed: {len(self.failures)}"]
+        return "\n".join([*head, *totals, *map(str, self.failures)])
+
+
+def text_of(error: Exception) -> str:
+    """redis-py removes the first word from the replies that have an exception class of their own."""
+    return str(error) if type(error) is redis.ResponseError else f"{type(error).__name__}: {error}"

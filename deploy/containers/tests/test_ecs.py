@@ -26,6 +26,8 @@ DEPLOYMENTS = int(os.environ.get("DEPLOYMENTS", "10"))
 # The README's way to add groups, and the preset for a queue.
 SETTINGS = {"FOREBAY_GROUPS": "/etc/forebay/groups.toml", "FOREBAY_PRESET": "single-server"}
 DISKS = ["/node-1", "/node-2", "/node-3"]
+# The database is up during all tests, so no change of the tasks may cause these errors.
+DATABASE_ERRORS = ("ORIGINDOWN", "ORIGINERR")
 
 
 @dataclass
@@ -42,6 +44,8 @@ class Trial:
         self.prometheus.wait_until_quiet([task.address for task in self.service.running])
         self.load.stop()
         self.check_writes_so_far()
+        blaming = [str(failure) for failure in self.load.failures if failure.text.startswith(DATABASE_ERRORS)]
+        assert blaming == [], "the nodes have blamed a healthy database"
         commands = {command for task in self.service.started for command in task.executed if command[0] == "forebay"}
         assert commands == {("forebay", "cluster", "status")}
         print(f"alerts that have fired and ended: {self.prometheus.alerts_that_have_fired()}")
