@@ -76,6 +76,8 @@ NEXTEST = "$(TARGET)/tools/bin/cargo-nextest" nextest
 
 # Two tests for each core, because most of them wait for their servers.
 THREADS = --test-threads $(or $(NEXTEST_TEST_THREADS),$$((2 * $$(getconf _NPROCESSORS_ONLN))))
+# `make test` runs a quarter more, because many of its tests wait for a timer of the server.
+BASIC_THREADS = --test-threads $(or $(NEXTEST_TEST_THREADS),$$((5 * $$(getconf _NPROCESSORS_ONLN) / 2)))
 
 setup:
 	redis-tests/scripts/setup test
@@ -87,7 +89,7 @@ OPTIMIZED = --config .config/quick.toml
 # macOS starts a process with a limit of 256 open files.
 test: setup
 	[ "$$(uname)" != Darwin ] || ulimit -S -n 10240; \
-	$(NEXTEST) run --workspace $(if $(ONLY),,$(OPTIMIZED)) --profile basic $(THREADS) $(ONLY)
+	$(NEXTEST) run --workspace $(if $(ONLY),,$(OPTIMIZED)) --profile basic $(BASIC_THREADS) $(ONLY)
 
 # Builds the tests, the optimized server and the simulator. With the two lists, nextest needs no Cargo,
 # whose lock the lints hold in .ci/run.
@@ -263,6 +265,9 @@ check-project check-platforms:
 
 check-advisories:
 	.ci/check-project advisories
+
+# Without debug information, the generator compiles faster.
+check-proto proto: export CARGO_PROFILE_DEV_DEBUG = false
 
 check-proto:
 	redis-tests/scripts/setup check
