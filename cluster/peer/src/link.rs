@@ -345,9 +345,10 @@ impl Link {
         drop(calls);
         // A node that is starting refuses all callers for a moment.
         let is_starting = ended.is_err_and(|status| status.message() == CallerRefusal::NotYet.to_string());
-        match is_refused && !is_starting {
-            true => warn!(peer = self.address, "{reason}"),
-            false => debug!(peer = self.address, reason, "the stream of requests to the node has ended"),
+        if is_refused && !is_starting {
+            warn!(peer = self.address, "{reason}");
+        } else {
+            debug!(peer = self.address, reason, "the stream of requests to the node has ended");
         }
     }
 

@@ -23,7 +23,6 @@ mod placement;
 mod removal;
 mod settings;
 mod settle;
-mod shared;
 mod slot_set;
 mod snapshots;
 mod stand_ins;
@@ -168,17 +167,12 @@ pub struct ClusterState {
     copies: u8,
     /// The highest number that was ever assigned to a node.
     last_number: u32,
-    #[serde(with = "shared")]
     members: Arc<BTreeMap<NodeNumber, Member>>,
-    #[serde(with = "shared")]
     slots: Arc<PerSlot<Slot>>,
-    #[serde(with = "shared")]
     target: Arc<SlotTable>,
     /// The positions that replicas have reported for slots without an owner.
-    #[serde(with = "shared")]
     reports: Arc<BTreeMap<u16, Vec<(NodeNumber, Position)>>>,
     groups: Option<GroupsText>,
-    #[serde(with = "shared")]
     facts: Arc<Facts>,
     feed_leader: Option<NodeNumber>,
     #[serde(skip)]

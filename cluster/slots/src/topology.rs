@@ -26,7 +26,8 @@ pub struct NodeId(Arc<str>);
 pub const NODE_ID_DIGITS: usize = 40;
 
 /// The text is not a [`NodeId`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a node id, which has {NODE_ID_DIGITS} lowercase hexadecimal digits")]
 pub struct InvalidNodeId(String);
 
 /// One member of the cluster, with the addresses for clients and other nodes. Port 0: that port is
@@ -336,14 +337,6 @@ impl fmt::Debug for NodeId {
         write!(f, "NodeId({})", self.0)
     }
 }
-
-impl fmt::Display for InvalidNodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} is not a node id, which has {NODE_ID_DIGITS} lowercase hexadecimal digits", self.0)
-    }
-}
-
-impl std::error::Error for InvalidNodeId {}
 
 #[cfg(test)]
 mod tests {

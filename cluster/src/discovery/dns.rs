@@ -52,9 +52,10 @@ pub(super) fn parse(text: &str) -> Result<Discovery, InvalidDiscovery> {
         }
     };
     let is_plain = |letter: char| letter.is_alphanumeric() || matches!(letter, '.' | '-' | '_');
-    match !name.is_empty() && name.chars().all(is_plain) {
-        true => Ok(Discovery::Dns { name: name.to_owned(), port }),
-        false => Err(invalid(format!("`{name}` is not a DNS name"))),
+    if !name.is_empty() && name.chars().all(is_plain) {
+        Ok(Discovery::Dns { name: name.to_owned(), port })
+    } else {
+        Err(invalid(format!("`{name}` is not a DNS name")))
     }
 }
 
@@ -70,10 +71,8 @@ impl DnsName {
 
     /// The peer ports, as `host:port`.
     pub(super) async fn look_up(&self) -> Result<Vec<String>, String> {
-        let found = match is_service(&self.name) {
-            true => self.services().await,
-            false => self.hosts(&self.name, self.port).await,
-        };
+        let found =
+            if is_service(&self.name) { self.services().await } else { self.hosts(&self.name, self.port).await };
         let addresses = found.map_err(|error| in_words(&error))?;
         Ok(addresses.iter().map(ToString::to_string).collect())
     }

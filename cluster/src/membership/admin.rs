@@ -3,16 +3,18 @@
 
 use std::time::Duration;
 
+use forebay_proto::membership::Reply;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
+use serde::de::DeserializeOwned;
 use tonic::transport::Channel;
 
 use super::channels::dial;
 use super::groups::{
     AppliedGroups, ApplyGroups, AuditedGroups, GroupsError, ListedGroups, ListedQuery, VerifyGroups, WarmGroup, Warming,
 };
-use super::proposing::{AttemptResult, Proposal, ProposeError};
+use super::proposing::{AttemptResult, Client, Proposal, ProposeError};
 use super::service::{self, Status};
 use super::wire;
 use crate::release::Release;
@@ -24,6 +26,8 @@ use crate::{Access, refusal};
 /// the change was made. An election takes half a second.
 const RETRY_FOR: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+type RpcResult = Result<tonic::Response<Reply>, tonic::Status>;
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -65,14 +69,7 @@ impl Admin {
     /// # Errors
     /// When the node does not answer, or refuses the call.
     pub fn status(&self) -> BoxFuture<'_, Result<Status, AdminError>> {
-        async move {
-            let reply = service::client(self.channel.clone())
-                .status(service::request(None, &()))
-                .await
-                .map_err(|status| self.unreachable(&status))?;
-            wire::decode(&reply.into_inner().content).map_err(|status| self.unreachable(&status))
-        }
-        .boxed()
+        async move { self.decode(self.client().status(service::request(None, &())).await) }.boxed()
     }
 
     /// Proposes a change to the leader. The proposal is repeated while there is no leader or the
@@ -102,9 +99,7 @@ impl Admin {
     }
 
     async fn attempt(&self, proposal: &Proposal) -> Result<AttemptResult, AdminError> {
-        let reply = service::client(self.channel.clone()).propose(service::request(None, proposal)).await;
-        let reply = reply.map_err(|status| self.unreachable(&status))?;
-        wire::decode(&reply.into_inner().content).map_err(|status| self.unreachable(&status))
+        self.decode(self.client().propose(service::request(None, proposal)).await)
     }
 
     /// Finds the member that `name` stands for: its number, its id or the beginning of its id, or
@@ -153,9 +148,8 @@ impl Admin {
     /// As [`Admin::status`]. Also when the node's cluster works.
     pub fn recover(&self) -> BoxFuture<'_, Result<(), AdminError>> {
         async move {
-            let reply = service::client(self.channel.clone()).recover(service::request(None, &())).await;
-            let refusal: Result<Option<String>, _> = reply.and_then(|reply| wire::decode(&reply.into_inner().content));
-            refusal.map_err(|status| self.unreachable(&status))?.map_or(Ok(()), |why| Err(AdminError::Refused(why)))
+            let refusal: Option<String> = self.decode(self.client().recover(service::request(None, &())).await)?;
+            refusal.map_or(Ok(()), |why| Err(AdminError::Refused(why)))
         }
         .boxed()
     }
@@ -213,16 +207,7 @@ impl Admin {
     /// As [`Admin::status`]. Also when the groups have a fault, or the cluster does not agree on
     /// them.
     pub fn apply_groups(&self, wanted: ApplyGroups) -> BoxFuture<'_, Result<AppliedGroups, AdminError>> {
-        async move {
-            let reply = service::client(self.channel.clone())
-                .apply_groups(service::request(None, &wanted))
-                .await
-                .map_err(|status| self.unreachable(&status))?;
-            let applied: Result<AppliedGroups, GroupsError> =
-                wire::decode(&reply.into_inner().content).map_err(|status| self.unreachable(&status))?;
-            Ok(applied?)
-        }
-        .boxed()
+        async move { self.decode_result(self.client().apply_groups(service::request(None, &wanted)).await) }.boxed()
     }
 
     /// Compares the cached rows of some slots with the database.
@@ -230,12 +215,7 @@ impl Admin {
     /// # Errors
     /// As [`Admin::status`]. Also when the node has no such group, or an owner does not answer.
     pub fn verify_groups(&self, wanted: VerifyGroups) -> BoxFuture<'_, Result<AuditedGroups, AdminError>> {
-        async move {
-            let reply = service::client(self.channel.clone()).verify_groups(service::request(None, &wanted)).await;
-            let audited = reply.and_then(|reply| wire::decode::<Result<_, GroupsError>>(&reply.into_inner().content));
-            Ok(audited.map_err(|status| self.unreachable(&status))??)
-        }
-        .boxed()
+        async move { self.decode_result(self.client().verify_groups(service::request(None, &wanted)).await) }.boxed()
     }
 
     /// Begins to load a group's keys in advance, or asks for the progress.
@@ -243,16 +223,7 @@ impl Admin {
     /// # Errors
     /// As [`Admin::status`]. Also when the node has no such group.
     pub fn warm_group(&self, wanted: WarmGroup) -> BoxFuture<'_, Result<Warming, AdminError>> {
-        async move {
-            let reply = service::client(self.channel.clone())
-                .warm_group(service::request(None, &wanted))
-                .await
-                .map_err(|status| self.unreachable(&status))?;
-            let warming: Result<Warming, GroupsError> =
-                wire::decode(&reply.into_inner().content).map_err(|status| self.unreachable(&status))?;
-            Ok(warming?)
-        }
-        .boxed()
+        async move { self.decode_result(self.client().warm_group(service::request(None, &wanted)).await) }.boxed()
     }
 
     /// The groups that the node uses.
@@ -261,11 +232,9 @@ impl Admin {
     /// As [`Admin::status`].
     pub fn list_groups(&self) -> BoxFuture<'_, Result<ListedGroups, AdminError>> {
         async move {
-            let reply = service::client(self.channel.clone())
-                .list_groups(service::request(None, &()))
-                .await
-                .map_err(|status| self.unreachable(&status))?;
-            wire::decode_extended(&reply.into_inner().content, ListedGroups::ADDED_FIELDS)
+            let reply = self.client().list_groups(service::request(None, &())).await;
+            reply
+                .and_then(|reply| wire::decode_extended(&reply.into_inner().content, ListedGroups::ADDED_FIELDS))
                 .map_err(|status| self.unreachable(&status))
         }
         .boxed()
@@ -276,12 +245,7 @@ impl Admin {
     /// # Errors
     /// As [`Admin::status`]. Also when the node runs without `--queries`.
     pub fn list_queries(&self) -> BoxFuture<'_, Result<Vec<ListedQuery>, AdminError>> {
-        async move {
-            let reply = service::client(self.channel.clone()).list_queries(service::request(None, &())).await;
-            let listed = reply.and_then(|reply| wire::decode::<Result<_, GroupsError>>(&reply.into_inner().content));
-            Ok(listed.map_err(|status| self.unreachable(&status))??)
-        }
-        .boxed()
+        async move { self.decode_result(self.client().list_queries(service::request(None, &())).await) }.boxed()
     }
 
     /// The groups that were applied at run time.
@@ -298,15 +262,26 @@ impl Admin {
     /// # Errors
     /// As [`Admin::status`]. Also when the node has no contact with the other nodes.
     pub async fn watch(&self) -> Result<impl Stream<Item = Result<ClusterState, AdminError>> + use<>, AdminError> {
-        let replies = service::client(self.channel.clone())
-            .watch(service::request(None, &()))
-            .await
-            .map_err(|status| self.unreachable(&status))?;
+        let replies = self.client().watch(service::request(None, &())).await;
+        let replies = replies.map_err(|status| self.unreachable(&status))?;
         let (address, has_tls) = (self.address.clone(), self.has_tls);
         Ok(replies.into_inner().map(move |reply| {
             let state = reply.and_then(|reply| wire::decode(&reply.content));
             state.map_err(|status| unreachable(&address, &status, has_tls))
         }))
+    }
+
+    fn client(&self) -> Client {
+        service::client(self.channel.clone())
+    }
+
+    fn decode<T: DeserializeOwned>(&self, reply: RpcResult) -> Result<T, AdminError> {
+        reply.and_then(|reply| wire::decode(&reply.into_inner().content)).map_err(|status| self.unreachable(&status))
+    }
+
+    /// Decodes the result of a method of the node's [`GroupsHandler`](super::groups::GroupsHandler).
+    fn decode_result<T: DeserializeOwned>(&self, reply: RpcResult) -> Result<T, AdminError> {
+        Ok(self.decode::<Result<T, GroupsError>>(reply)??)
     }
 
     fn unreachable(&self, status: &tonic::Status) -> AdminError {

@@ -349,7 +349,7 @@ fn open_database(path: &Path) -> Result<Database, DiskError> {
 }
 
 fn io_error(path: String, error: &std::io::Error) -> DiskError {
-    let problem = text(error);
+    let problem = error.to_string();
     if files::is_full(error) { DiskError::Full { path, problem } } else { DiskError::Io { path, problem } }
 }
 
@@ -395,15 +395,11 @@ pub(super) fn unseal<T: DeserializeOwned>(sealed: &[u8]) -> Result<T, Unreadable
     if u64::from_le_bytes(*checksum) != xxh3_64(encoded) {
         return Err(damaged("a checksum is wrong"));
     }
-    postcard::from_bytes(encoded).map_err(|error| Unreadable::OtherRelease(text(error)))
+    postcard::from_bytes(encoded).map_err(|error| Unreadable::OtherRelease(error.to_string()))
 }
 
 fn damaged(problem: impl ToString) -> Unreadable {
     Unreadable::Damaged(problem.to_string())
-}
-
-fn text(error: impl ToString) -> String {
-    error.to_string()
 }
 
 #[cfg(test)]

@@ -83,12 +83,6 @@ const FOREVER: u64 = u64::MAX;
 const OVER: u64 = 1;
 
 impl NodeLease {
-    /// The lease of a node that is in no cluster. It has no end, because no other node serves its
-    /// slots.
-    pub fn always() -> NodeLease {
-        NodeLease { base: Instant::now(), until: AtomicU64::new(FOREVER) }
-    }
-
     /// A lease that is not held yet.
     pub(super) fn none() -> NodeLease {
         NodeLease { base: Instant::now(), until: AtomicU64::new(0) }
@@ -174,7 +168,8 @@ mod tests {
 
     #[test]
     fn a_lease_that_has_ended_for_good_is_not_renewed() {
-        let (lease, now) = (NodeLease::always(), Instant::now() + Duration::from_millis(1));
+        let (lease, now) = (NodeLease::none(), Instant::now() + Duration::from_millis(1));
+        lease.set_forever();
         lease.end_for_good();
         lease.set_until(now + Duration::from_secs(1));
         lease.set_forever();
@@ -183,8 +178,9 @@ mod tests {
     }
 
     #[test]
-    fn the_lease_of_a_node_without_a_cluster_has_no_end() {
-        let lease = NodeLease::always();
+    fn a_lease_that_is_set_forever_has_no_end() {
+        let lease = NodeLease::none();
+        lease.set_forever();
         assert!(lease.holds(Instant::now() + Duration::from_secs(1_000_000)));
         assert_eq!(lease.remaining(Instant::now()), None);
     }

@@ -403,9 +403,10 @@ impl LocalNode {
             now,
         );
         if verdict == Verdict::Granted {
-            match grants.is_alone(leadership, &state) {
-                true => self.lease.set_forever(),
-                false => self.lease.set_until(sent + self.lease_timing().lease),
+            if grants.is_alone(leadership, &state) {
+                self.lease.set_forever();
+            } else {
+                self.lease.set_until(sent + self.lease_timing().lease);
             }
         }
         verdict

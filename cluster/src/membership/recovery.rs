@@ -112,9 +112,10 @@ pub fn discard_log(directory: &Path) -> Result<(), DiskError> {
 /// Opens the log. redb takes a file without content for a new one, but the summary knows better.
 fn open_log(directory: &Path, summary: Option<&Summary>) -> Result<(Disk, Contents), DiskError> {
     let (disk, contents) = Disk::open(Some(directory))?;
-    match contents.identity.is_none() && summary.is_some_and(|summary| !summary.is_log_lost) {
-        true => Err(DiskError::Damaged { path: disk.path().to_owned(), problem: "it is empty".to_owned() }),
-        false => Ok((disk, contents)),
+    if contents.identity.is_none() && summary.is_some_and(|summary| !summary.is_log_lost) {
+        Err(DiskError::Damaged { path: disk.path().to_owned(), problem: "it is empty".to_owned() })
+    } else {
+        Ok((disk, contents))
     }
 }
 
@@ -138,11 +139,10 @@ fn keep_aside(directory: &Path, summary: &mut Summary, problem: &str) -> Result<
     summary.store(directory).map_err(failure(&Summary::path(directory)))?;
     let aside = files::move_aside(&path).map_err(failure(&path))?;
     remove_length_mark(&path)?;
-    let next = match summary.others.is_empty() {
-        true => {
-            "This node was the only member of its cluster, so it forms the cluster again, with the same groups and users"
-        }
-        false => "This node joins its cluster under a new number, and receives the log from the other members",
+    let next = if summary.others.is_empty() {
+        "This node was the only member of its cluster, so it forms the cluster again, with the same groups and users"
+    } else {
+        "This node joins its cluster under a new number, and receives the log from the other members"
     };
     error!(
         "{} is damaged ({problem}), and is kept as {}. {next}{groups}. Check the disk",

@@ -140,11 +140,12 @@ impl MembershipHandler {
 
     /// Refuses a caller that has proved neither the cluster's secret nor the clients' password.
     fn check_password(&self, credentials: &Credentials) -> Result<(), tonic::Status> {
-        match credentials.may_administer() {
-            true => Ok(()),
-            false => Err(tonic::Status::unauthenticated(
+        if credentials.may_administer() {
+            Ok(())
+        } else {
+            Err(tonic::Status::unauthenticated(
                 "this needs the node's password: set FOREBAY_REQUIREPASS to it, or give all nodes the same FOREBAY_CLUSTER_SECRET",
-            )),
+            ))
         }
     }
 

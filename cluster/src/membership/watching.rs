@@ -361,11 +361,10 @@ impl LoggedProblems {
         if self.nodes.get(&address) == Some(&problem) {
             return;
         }
-        match why.code() == Code::FailedPrecondition || refusal::of_trust(why).is_some() {
-            true => tracing::error!("cluster: {address} cannot be followed: {problem}"),
-            false => {
-                tracing::info!("cluster: {address} sends no state of the cluster, and is asked repeatedly ({problem})")
-            }
+        if why.code() == Code::FailedPrecondition || refusal::of_trust(why).is_some() {
+            tracing::error!("cluster: {address} cannot be followed: {problem}");
+        } else {
+            tracing::info!("cluster: {address} sends no state of the cluster, and is asked repeatedly ({problem})");
         }
         self.nodes.insert(address, problem);
     }

@@ -80,10 +80,8 @@ pub(crate) async fn connect(address: &str, access: &Access, within: Duration) ->
         return Ok(stream);
     }
     // Two round trips, and the time until the node accepts the connection.
-    match in_time(3 * within, prove(&mut stream, access, password.as_deref())).await? {
-        false if access.requires_secret() => Err(io::Error::other(UnprovenNode)),
-        _ => Ok(stream),
-    }
+    let is_proven = in_time(3 * within, prove(&mut stream, access, password.as_deref())).await?;
+    if !is_proven && access.requires_secret() { Err(io::Error::other(UnprovenNode)) } else { Ok(stream) }
 }
 
 /// True if the node proves the secret, too.

@@ -72,13 +72,13 @@ impl ClusterState {
     /// Refuses a process that cannot read the formats that the cluster uses.
     pub(super) fn check_release(&self, joining: &Description) -> Result<(), Refusal> {
         let level = self.level();
-        match Release::of(&joining.version) < level {
-            false => Ok(()),
-            true => Err(Refusal::Other(format!(
+        if Release::of(&joining.version) < level {
+            return Err(Refusal::Other(format!(
                 "the cluster uses format {level}, and node {} has version {}: install version {level} or a later one",
                 joining.id, joining.version
-            ))),
+            )));
         }
+        Ok(())
     }
 }
 

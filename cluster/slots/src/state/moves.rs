@@ -76,13 +76,11 @@ impl ClusterState {
         if let Some(first) = wanted.first().filter(|first| **first != owner && is_ready(first)) {
             return Some(*first);
         }
-        let stays = match self.is_up(owner) {
-            // Here, the planned owner has the slot already, or is not ready for it. If the present
-            // owner is up, it keeps the slot in two cases: the target (the planned placement) names
-            // it as owner or replica, or the planned owner is up and still syncing.
-            true => wanted.contains(&owner) || wanted.first().is_none_or(|first| self.is_up(*first)),
-            false => false,
-        };
+        // Here, the planned owner has the slot already, or is not ready for it. If the present
+        // owner is up, it keeps the slot in two cases: the target (the planned placement) names
+        // it as owner or replica, or the planned owner is up and still syncing.
+        let stays =
+            self.is_up(owner) && (wanted.contains(&owner) || wanted.first().is_none_or(|first| self.is_up(*first)));
         if stays {
             return None;
         }

@@ -191,15 +191,14 @@ async fn a_leaving_node_that_reports_its_end_is_down_at_once_and_does_not_join_a
         let before = nodes[1].state().epoch();
         ending.membership.report_end().await;
         assert!(!ending.has_lease());
-        match with_leave {
+        if with_leave {
+            nodes[1].until("it is down", |state| has_status(state, number, MemberStatus::Down)).await;
+            tokio::time::sleep(Timing::default().renewal * 4).await;
+            assert!(has_status(&nodes[1].state(), number, MemberStatus::Down), "it has joined again");
+        } else {
             // If the node has not announced that it leaves, the leader waits until the node's lease
             // has ended.
-            false => assert_eq!(nodes[1].state().epoch(), before),
-            true => {
-                nodes[1].until("it is down", |state| has_status(state, number, MemberStatus::Down)).await;
-                tokio::time::sleep(Timing::default().renewal * 4).await;
-                assert!(has_status(&nodes[1].state(), number, MemberStatus::Down), "it has joined again");
-            }
+            assert_eq!(nodes[1].state().epoch(), before);
         }
     }
     for node in nodes {
