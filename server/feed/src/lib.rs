@@ -33,7 +33,7 @@ pub use runtime::visibility::{Seen, Visibility};
 pub use sources::wal::slot::ListedSlot;
 pub use status::{FeedCounts, FeedState, FeedStatus, PAUSED};
 
-pub use objects::examine::{examine, feed_sql, try_feeds};
+pub use objects::examine::{examine, try_feeds};
 pub use objects::inventory::{FeedObject, Inventory, RemovalError, list_feed_objects, remove_feed_objects};
 pub use objects::leaving::leave_database;
 

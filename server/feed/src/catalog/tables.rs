@@ -305,9 +305,10 @@ impl CatalogSnapshot {
                 self.diagnostics.push(diagnostic(problem, hint));
                 continue;
             };
-            let advice = match named.columns.contains(name) {
-                true => table.advice(column, named, feed),
-                false => table.advice_on_relevant(column, feed).filter(|_| !group.is_auto),
+            let advice = if named.columns.contains(name) {
+                table.advice(column, named, feed)
+            } else {
+                table.advice_on_relevant(column, feed).filter(|_| !group.is_auto)
             };
             self.advise(advice.map(|(problem, hint)| diagnostic(problem, hint)));
         }

@@ -49,20 +49,6 @@ pub struct Examined {
     pub is_unfinished: bool,
 }
 
-/// Returns the SQL that the groups' feeds need in the primary. When a feed starts, it creates its
-/// publication or its triggers, if its user has the rights. An administrator has to run the rest.
-///
-/// # Errors
-/// When the URL is invalid, or the primary does not respond in time, or it refuses the login or a
-/// query.
-pub fn feed_sql<'a>(config: &'a OriginConfig, groups: &'a [GroupConfig]) -> BoxFuture<'a, Result<String, Diagnostic>> {
-    async move {
-        let examined = examine(config, groups).await;
-        examined.map(|examined| examined.sql).map_err(|error| Diagnostic::unplaced("origin", error.to_string(), ""))
-    }
-    .boxed()
-}
-
 /// Starts the feed `wal` for a moment if a group needs it, and undoes this. Call it if a check has
 /// found no other error.
 pub fn try_feeds<'a>(config: &'a OriginConfig, groups: &'a [GroupConfig]) -> BoxFuture<'a, Option<Diagnostic>> {
@@ -191,9 +177,11 @@ impl Examined {
         if !catalog.tables.is_empty() {
             let publication = Publication::of_feed(connection, &name, catalog).await?;
             self.comment("the feed \"wal\" reads this publication, and creates it if its user owns the tables");
-            match publication.missing.is_empty() {
-                true => self.done(&publication.creation),
-                false => publication.missing.iter().for_each(|statement| self.statement(statement)),
+            if publication.missing.is_empty() {
+                self.done(&publication.creation);
+            }
+            for statement in &publication.missing {
+                self.statement(statement);
             }
             let owns = |table: &TableName| catalog.tables.get(table).is_none_or(|table| table.is_owned);
             let stranger = publication.lacking.iter().find(|table| !owns(table));

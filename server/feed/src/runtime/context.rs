@@ -407,6 +407,25 @@ impl FeedContext {
         }
     }
 
+    /// Ends a poll that has reported all commits before `began`. Sends a mark if one is due, and
+    /// answers the barrier that has caused the poll.
+    pub(crate) async fn finish_poll(
+        &mut self,
+        began: Instant,
+        next_mark: &mut Instant,
+        barrier: Option<u64>,
+    ) -> Result<(), End> {
+        if began >= *next_mark {
+            self.send_mark(self.queue.room_for(0).await?, began);
+            *next_mark = began + self.config.check_interval;
+        }
+        if let Some(number) = barrier {
+            let room = self.queue.room_for(0).await?;
+            room.send(FeedEvent::Barrier(self.barriers.answer(number, None)));
+        }
+        Ok(())
+    }
+
     /// Shows these problems of the groups' tables in the feed's status, instead of the former ones.
     /// Logs the new ones.
     pub(crate) fn report_diagnostics(&self, mut diagnostics: Vec<Diagnostic>) {
@@ -482,21 +501,13 @@ impl FeedContext {
         });
     }
 
-    /// Runs a request with the feed's time limit.
+    /// Runs a request with the feed's time limit. It is boxed, because sqlx's futures would overflow
+    /// the stack of an unoptimized build.
     pub(crate) fn ask<T>(
         &self,
         asking: impl Future<Output = Result<T, SessionError>>,
     ) -> impl Future<Output = Result<T, SessionError>> {
-        self.within(self.config.timeout, asking)
-    }
-
-    /// Runs a request with a time limit. It is boxed, because sqlx's futures would overflow the
-    /// stack of an unoptimized build.
-    pub(crate) fn within<T>(
-        &self,
-        limit: Duration,
-        asking: impl Future<Output = Result<T, SessionError>>,
-    ) -> impl Future<Output = Result<T, SessionError>> {
+        let limit = self.config.timeout;
         let late = move |_| Err(SessionError::Unreachable(format!("the origin did not answer within {limit:?}")));
         tokio::time::timeout(limit, Box::pin(asking)).map(move |result| result.unwrap_or_else(late))
     }

@@ -85,13 +85,13 @@ impl RecordBatch {
         // Two timestamps, the producer's id and epoch, and the base sequence.
         let _passed = reader.take(8 + 8 + 8 + 2 + 4)?;
         let count = usize::try_from(reader.int32()?).unwrap_or(0);
-        let content = match CHECKSUM.checksum(checked) == checksum {
-            false => Content::Unreadable("its checksum is wrong"),
-            true if attributes & IS_CONTROL != 0 => Content::Control,
-            true => match decompress(attributes & 7, reader.rest()) {
-                Ok(bytes) => Content::Records(count, bytes),
-                Err(problem) => Content::Unreadable(problem),
-            },
+        let content = if CHECKSUM.checksum(checked) != checksum {
+            Content::Unreadable("its checksum is wrong")
+        } else if attributes & IS_CONTROL != 0 {
+            Content::Control
+        } else {
+            decompress(attributes & 7, reader.rest())
+                .map_or_else(Content::Unreadable, |bytes| Content::Records(count, bytes))
         };
         Ok(RecordBatch { first, last, content })
     }

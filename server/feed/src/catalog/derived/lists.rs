@@ -109,11 +109,10 @@ impl Scan<'_> {
                      key, and old values stay",
                     capture + 1
                 ),
-                match is_whole {
-                    true => {
-                        format!("write {fitting} without columns, so that each change invalidates every key; {OR_AUTO}")
-                    }
-                    false => format!("did you mean {fitting}?"),
+                if is_whole {
+                    format!("write {fitting} without columns, so that each change invalidates every key; {OR_AUTO}")
+                } else {
+                    format!("did you mean {fitting}?")
                 },
             ),
             (None, Some(_)) => (

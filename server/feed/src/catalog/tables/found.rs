@@ -336,8 +336,9 @@ impl FoundColumn {
 }
 
 fn computed_hint(column: &FoundColumn) -> &'static str {
-    match column.is_virtual {
-        true => "name the columns that it is computed from, or make it a STORED one and write feed = \"notify\"",
-        false => "name columns that are not generated, or write feed = \"notify\"",
+    if column.is_virtual {
+        "name the columns that it is computed from, or make it a STORED one and write feed = \"notify\""
+    } else {
+        "name columns that are not generated, or write feed = \"notify\""
     }
 }

@@ -150,15 +150,14 @@ impl MetadataWatcher {
         let mut pause = LAYOUT_EVERY;
         loop {
             tokio::time::sleep(pause).await;
-            let is_same = match self.has_stalled() {
-                false => Layout::ask(&mut self.broker, &cluster.config).await.is_ok_and(|now| now == self.layout),
-                true => {
-                    pause = (2 * pause).min(LONGEST_RETRY);
-                    let now = cluster.attach(&read, &known).await.map(|attached| attached.watcher);
-                    now.is_ok_and(|now| {
-                        (&now.layout, &now.diagnostics, now.stalled) == (&self.layout, &self.diagnostics, self.stalled)
-                    })
-                }
+            let is_same = if self.has_stalled() {
+                pause = (2 * pause).min(LONGEST_RETRY);
+                let now = cluster.attach(&read, &known).await.map(|attached| attached.watcher);
+                now.is_ok_and(|now| {
+                    (&now.layout, &now.diagnostics, now.stalled) == (&self.layout, &self.diagnostics, self.stalled)
+                })
+            } else {
+                Layout::ask(&mut self.broker, &cluster.config).await.is_ok_and(|now| now == self.layout)
             };
             if !is_same {
                 return;

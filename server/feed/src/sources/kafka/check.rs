@@ -59,12 +59,12 @@ pub(crate) async fn check_tables(
     connection: &mut PgConnection,
     catalog: &CatalogSnapshot,
 ) -> Result<Vec<Diagnostic>, SessionError> {
-    let mut advice: Vec<Diagnostic> = catalog.tables.iter().filter_map(advice_on_old_rows).collect();
+    let mut advice = Vec::from_iter(catalog.tables.iter().filter_map(|(name, table)| advice_on_old_rows(name, table)));
     advice.extend(advice_on_partitions(connection, catalog).await?);
     Ok(advice)
 }
 
-fn advice_on_old_rows((name, table): (&TableName, &Table)) -> Option<Diagnostic> {
+fn advice_on_old_rows(name: &TableName, table: &Table) -> Option<Diagnostic> {
     let problem = match table.columns.difference(&table.identity).next() {
         Some(column) => format!(
             "Debezium's old rows of `{name}` come without the column `{}`, so an update or a delete invalidates every key \

@@ -182,7 +182,7 @@ impl Follower {
     }
 
     async fn ask(&self, control: &mut PgConnection) -> Result<ServerState, SessionError> {
-        self.context.within(self.context.config.timeout, ask(control)).await
+        self.context.ask(ask(control)).await
     }
 
     /// Looks up the tables of the present groups.

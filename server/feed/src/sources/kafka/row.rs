@@ -88,7 +88,9 @@ impl Tables {
     /// Adds the keys that a message of the transaction `xid` invalidates.
     pub(super) fn take(&self, message: &Message, xid: Option<Xid>, into: &mut Gathered) -> MappedMessage {
         let mut taken = MappedMessage { is_unmapped: true, ..MappedMessage::default() };
-        let is_named = |(name, bound): &(&TableName, &Bound)| readings(message).any(|named| bound.is(name, named));
+        let is_named = |(name, bound): &(&TableName, &Bound)| {
+            readings(message).any(|(schema, table)| bound.is(name, schema, table))
+        };
         for (_, bound) in self.tables.iter().filter(is_named) {
             taken.is_unmapped = false;
             let mapped = bound.take(message, xid, into);
@@ -149,7 +151,7 @@ impl Bound {
     }
 
     /// True if `schema` and `table` can mean this table, whose name is `own`, or a partition of it.
-    fn is(&self, own: &TableName, (schema, table): (Option<&str>, &str)) -> bool {
+    fn is(&self, own: &TableName, schema: Option<&str>, table: &str) -> bool {
         let is_table = own.name == table && schema.is_none_or(|schema| own.schema.as_deref() == Some(schema));
         let schemas = self.partitions.get(table);
         is_table || schemas.is_some_and(|schemas| schema.is_none_or(|schema| schemas.contains(schema)))

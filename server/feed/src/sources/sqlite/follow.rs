@@ -79,14 +79,7 @@ impl Source for Poller {
             let barrier = tokio::time::timeout(POLL_PAUSE, self.context.barriers.next()).await.ok();
             let began = Instant::now();
             self.poll(&mut polling).await?;
-            if began >= next_mark {
-                self.context.send_mark(self.context.queue.room_for(0).await?, began);
-                next_mark = began + self.context.config.check_interval;
-            }
-            if let Some(number) = barrier {
-                let room = self.context.queue.room_for(0).await?;
-                room.send(FeedEvent::Barrier(self.context.barriers.answer(number, None)));
-            }
+            self.context.finish_poll(began, &mut next_mark, barrier).await?;
             let confirmed = *self.context.confirmed.borrow();
             self.context.health.update(|status| status.confirmed = confirmed);
         }

@@ -42,12 +42,11 @@ pub(super) struct AwaitedBarrier {
 impl Follower {
     /// Finds the barrier's position, and reports the gaps of commits before it.
     pub(super) async fn begin_barrier(&mut self, stream: &mut Stream, number: u64) -> Result<(), End> {
-        let timeout = self.context.config.timeout;
-        let mut probe = self.context.within(timeout, stream.checks.catalog.probe(&mut stream.control)).await?;
+        let mut probe = self.context.ask(stream.checks.catalog.probe(&mut stream.control)).await?;
         let mut barrier = AwaitedBarrier { number, behind: FeedPosition::default(), refusal: None };
         if !stream.synced.as_ref().is_some_and(|synced| synced.covers(&probe.snapshot)) {
-            let others = self.context.within(timeout, stream.checks.catalog.others_query(&mut stream.control)).await?;
-            match self.context.within(timeout, ask(&mut stream.control, &others)).await {
+            let others = self.context.ask(stream.checks.catalog.others_query(&mut stream.control)).await?;
+            match self.context.ask(ask(&mut stream.control, &others)).await {
                 Ok((snapshot, behind, others)) => {
                     (stream.synced, barrier.behind, probe.others) = (Some(snapshot), behind, Some(others))
                 }
@@ -57,7 +56,7 @@ impl Follower {
             }
         }
         let snapshot = probe.snapshot.clone();
-        if self.context.within(timeout, stream.checks.catalog.is_due_at(&mut stream.control, probe)).await? {
+        if self.context.ask(stream.checks.catalog.is_due_at(&mut stream.control, probe)).await? {
             self.refresh_groups(stream, Scope::AllGroups).await?;
         }
         if let Some(gap) = OpenTransactions::advance(&mut self.open_transactions, snapshot) {

@@ -83,7 +83,7 @@ impl Follower {
         if !self.is_check_due(stream) {
             return Ok(());
         }
-        let (timeout, read) = (self.context.config.timeout, stream.progress.read());
+        let read = stream.progress.read();
         let (began, Watched { end: former_end, other_readers, .. }) = (Instant::now(), stream.checks.watched.clone());
         stream.checks.watched = self.check_server(&mut stream.control).await?;
         let end = stream.checks.watched.end;
@@ -91,8 +91,7 @@ impl Follower {
         if end == former_end && read < end && stream.checks.read == Some(read) && end.at().is_multiple_of(PAGE) {
             self.context.ask(barrier::flush(&mut stream.control)).await?;
         }
-        let ServerState { snapshot, has_writers } =
-            self.context.within(timeout, server_state::ask(&mut stream.control)).await?;
+        let ServerState { snapshot, has_writers } = self.context.ask(server_state::ask(&mut stream.control)).await?;
         self.note_withheld(stream);
         (stream.checks.read, stream.checks.at, stream.checks.has_writers) = (Some(read), Instant::now(), has_writers);
         stream.transactions.set_recent_xid(snapshot.xmax());
@@ -105,19 +104,19 @@ impl Follower {
             self.report_gap(gap);
         }
         stream.marks.add(began, end);
-        match stream.transactions.has_too_many_tables() {
-            true => {
-                Err(SessionError::Unreachable("the stream has described too many tables and is restarted".to_owned())
-                    .into())
-            }
-            false => Ok(()),
+        if stream.transactions.has_too_many_tables() {
+            return Err(SessionError::Unreachable(
+                "the stream has described too many tables and is restarted".to_owned(),
+            )
+            .into());
         }
+        Ok(())
     }
 
     /// Looks up the tables again if a transaction that the snapshot `now` sees has altered them.
     async fn check_catalog(&mut self, stream: &mut Stream, now: &Snapshot) -> Result<(), End> {
         let is_due = stream.checks.catalog.is_due(&mut stream.control, now);
-        if self.context.within(self.context.config.timeout, is_due).await? {
+        if self.context.ask(is_due).await? {
             self.refresh_groups(stream, Scope::AllGroups).await?;
         }
         Ok(())
@@ -185,7 +184,7 @@ impl Follower {
             return Ok(());
         };
         let began = Instant::now();
-        self.context.within(self.context.config.timeout, stream.session.close()).await?;
+        self.context.ask(stream.session.close()).await?;
         self.take_over(&mut stream.control).await?;
         Slot::advance(&mut stream.control, &self.checkpoint.slot, reported).await?;
         stream.session = self.start_stream(&mut stream.control, stream.progress.read()).await?;

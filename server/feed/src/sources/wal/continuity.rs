@@ -109,10 +109,12 @@ impl Follower {
     /// True if the new run certainly has all commits of the former one.
     async fn continues(&self, control: &mut PgConnection, run: &Run, timeline: &str) -> bool {
         let (Some(end), Some(former)) = (self.known.shut_down_at, &self.checkpoint.run) else { return false };
-        let began = match timeline == self.checkpoint.timeline {
-            true if run.recovered == former.recovered => shutdown_checkpoint(control).await,
-            true => None,
-            false => self.branching(timeline).await,
+        let began = if timeline != self.checkpoint.timeline {
+            self.branching(timeline).await
+        } else if run.recovered == former.recovered {
+            shutdown_checkpoint(control).await
+        } else {
+            None
         };
         let is_at_end = |began: FeedPosition| (end.at()..=end.at() + WRITTEN_AT_SHUTDOWN).contains(&began.at());
         run.database == former.database && began.is_some_and(is_at_end)
@@ -124,7 +126,7 @@ impl Follower {
         let number = |digits: &str| u32::from_str_radix(digits, 16).ok();
         let (command, former) = (format!("TIMELINE_HISTORY {}", number(timeline)?), number(&self.checkpoint.timeline)?);
         let mut session = self.open_session().await.ok()?;
-        let history = self.context.within(self.context.config.timeout, session.query(&command)).await.ok()?;
+        let history = self.context.ask(session.query(&command)).await.ok()?;
         last_branching(&history, former)
     }
 

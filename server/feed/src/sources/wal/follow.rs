@@ -217,7 +217,7 @@ impl Follower {
     /// Opens a replication connection.
     pub(super) async fn open_session(&self) -> Result<ReplicationSession, SessionError> {
         let name = self.context.connection_name();
-        self.context.within(self.context.config.timeout, ReplicationSession::connect(&self.address, &name)).await
+        self.context.ask(ReplicationSession::connect(&self.address, &name)).await
     }
 
     /// Starts a stream at `from`, or at the slot's confirmed position if that is later.
@@ -233,7 +233,7 @@ impl Follower {
             self.checkpoint.publication.as_ref().unwrap_or(&self.context.config.name),
             from,
         );
-        self.context.within(self.context.config.timeout, starting).await?;
+        self.context.ask(starting).await?;
         Ok(session)
     }
 
@@ -260,9 +260,10 @@ impl Follower {
     /// stream uses it, so the check of [`Self::choose_slot`] is repeated here.
     async fn start_position(&self, control: &mut PgConnection) -> Result<FeedPosition, End> {
         let slot = Slot::look_up(control, &self.checkpoint.slot).await?.ok_or_else(slot_dropped)?;
-        match self.was_used_by_another_reader(&slot) {
-            true => Err(End::Lost(ANOTHER_READER.to_owned())),
-            false => Ok(slot.confirmed),
+        if self.was_used_by_another_reader(&slot) {
+            Err(End::Lost(ANOTHER_READER.to_owned()))
+        } else {
+            Ok(slot.confirmed)
         }
     }
 
@@ -290,7 +291,7 @@ impl Follower {
     /// When the slot is lost, when it is too far behind, or when the server does not answer.
     pub(super) async fn check_server(&mut self, control: &mut PgConnection) -> Result<Watched, End> {
         let asking = Watched::ask(control, &self.checkpoint.slot);
-        let watched = self.context.within(self.context.config.timeout, asking).await?;
+        let watched = self.context.ask(asking).await?;
         let Some(kept_from) = watched.kept_from else {
             return Err(End::Lost(
                 "the database has dropped the slot, or a part of the write-ahead log that the feed had not read"

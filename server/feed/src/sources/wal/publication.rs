@@ -216,9 +216,10 @@ impl Publication {
     fn compare_options(&mut self, name: &str, tables: &BTreeMap<TableName, Table>) {
         let (found, published) = (&self.found, format!("the publication {}", Name(name)));
         if !found.lacks.is_empty() || (!found.via_root && tables.values().any(|table| table.is_partitioned)) {
-            self.problems.push(match found.lacks.is_empty() {
-                false => format!("{published} does not publish {}", found.lacks.join(" and ")),
-                true => format!("{published} reports changes of partitions under their own names"),
+            self.problems.push(if found.lacks.is_empty() {
+                format!("{published} reports changes of partitions under their own names")
+            } else {
+                format!("{published} does not publish {}", found.lacks.join(" and "))
             });
             self.missing.push(format!("ALTER PUBLICATION {} SET ({OPTIONS})", Name(name)));
             self.lacking.extend(tables.keys().cloned());

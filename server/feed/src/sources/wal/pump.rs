@@ -275,7 +275,7 @@ impl Follower {
         // nothing, the server waits only until the log has arrived.
         let confirmed = (!stream.is_ending && !self.must_not_confirm(stream)).then_some(reported);
         let reporting = stream.session.report(stream.progress.read(), confirmed, wants_reply);
-        self.context.within(self.context.config.timeout, reporting).await?;
+        self.context.ask(reporting).await?;
         let now = Instant::now();
         self.context.health.update(|status| {
             status.confirmed = reported.of_era(self.era);
@@ -289,10 +289,10 @@ impl Follower {
     /// Fails if the server has sent nothing within the time limit.
     fn check_liveness(&self, stream: &Stream) -> Result<(), End> {
         let timeout = self.context.config.timeout;
-        match stream.pending.is_none() && stream.last_received.elapsed() > timeout {
-            true => Err(SessionError::Unreachable(format!("the server has sent nothing for {timeout:?}")).into()),
-            false => Ok(()),
+        if stream.pending.is_none() && stream.last_received.elapsed() > timeout {
+            return Err(SessionError::Unreachable(format!("the server has sent nothing for {timeout:?}")).into());
         }
+        Ok(())
     }
 }
 

@@ -80,9 +80,10 @@ impl Slot {
     /// Creates a slot. This waits for the end of open transactions. If the server can copy slots to
     /// its standbys, it does so with this one.
     pub(super) async fn create(connection: &mut PgConnection, name: &str) -> Result<(), SessionError> {
-        let sql = match super::server::version(connection).await? >= FIRST_WITH_FAILOVER {
-            true => "SELECT pg_catalog.pg_create_logical_replication_slot($1, 'pgoutput', failover => true)",
-            false => "SELECT pg_catalog.pg_create_logical_replication_slot($1, 'pgoutput')",
+        let sql = if super::server::version(connection).await? >= FIRST_WITH_FAILOVER {
+            "SELECT pg_catalog.pg_create_logical_replication_slot($1, 'pgoutput', failover => true)"
+        } else {
+            "SELECT pg_catalog.pg_create_logical_replication_slot($1, 'pgoutput')"
         };
         sqlx::query(sql).bind(name).execute(connection).await.map(drop).map_err(session_error)
     }

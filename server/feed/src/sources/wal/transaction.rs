@@ -226,9 +226,10 @@ impl Transactions {
 
     fn commit(&mut self, end: FeedPosition) -> Output {
         let is_begun = self.open.as_ref().is_some_and(|open| open.is_begun);
-        let taken = match is_begun || !self.gathered.is_empty() {
-            true => Output::Change(self.part(Some(end))),
-            false => Output::Passed(end),
+        let taken = if is_begun || !self.gathered.is_empty() {
+            Output::Change(self.part(Some(end)))
+        } else {
+            Output::Passed(end)
         };
         self.open = None;
         self.gathered.begin();

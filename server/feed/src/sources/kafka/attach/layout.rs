@@ -94,9 +94,10 @@ impl Layout {
 
 /// Describes a broker's error for `subject`, which is the topic or one of its partitions.
 pub(super) fn refusal(subject: &str, topic: &str, error: i16) -> Diagnostic {
-    let hint = match NOT_ALLOWED.contains(&error) {
-        true => format!("allow it: kafka-acls.sh --add --allow-principal User:NAME --operation Read --topic {topic}"),
-        false => "if this lasts, see the broker's log".to_owned(),
+    let hint = if NOT_ALLOWED.contains(&error) {
+        format!("allow it: kafka-acls.sh --add --allow-principal User:NAME --operation Read --topic {topic}")
+    } else {
+        "if this lasts, see the broker's log".to_owned()
     };
     Diagnostic::unplaced("feed-topic", format!("{subject}: {}", in_words(error)), hint)
 }

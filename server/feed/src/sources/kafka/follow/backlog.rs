@@ -49,7 +49,7 @@ impl Follower {
         let asking = async {
             sqlx::query_scalar(CHANGED_ROWS).bind(schemas).bind(names).fetch_one(control).await.map_err(session_error)
         };
-        let changed: i64 = self.context.within(self.context.config.timeout, asking).await?;
+        let changed: i64 = self.context.ask(asking).await?;
         let counters = &self.context.health.counters;
         let unread = changed - (counters.rows.load(Relaxed) - counters.unmapped.load(Relaxed)) as i64;
         // The statistics are late by some seconds, and they can be reset.

@@ -355,7 +355,7 @@ impl Follower {
         }
         following.pace.note(&following.now);
         let asking = following.catalog.is_due(&mut following.control, &following.now);
-        let is_altered = self.context.within(self.context.config.timeout, asking).await?;
+        let is_altered = self.context.ask(asking).await?;
         if is_altered { self.refresh_groups(following, Scope::AllGroups).await } else { Ok(()) }
     }
 

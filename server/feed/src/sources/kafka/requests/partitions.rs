@@ -134,11 +134,11 @@ impl Request for Fetch<'_> {
         }
         write_by_topic(writer, self.partitions, |writer, from| {
             writer.int32(from.partition);
-            match is_later {
-                // Only replicas send their first offset, in place of -1.
-                true => writer.int32(from.epoch).int64(from.offset).int64(-1),
-                false => writer.int64(from.offset),
-            };
+            if is_later {
+                writer.int32(from.epoch).int64(from.offset).int64(-1);
+            } else {
+                writer.int64(from.offset);
+            }
             writer.int32(self.max_bytes_of_partition);
         });
         if is_later {
