@@ -316,15 +316,8 @@ impl GroupConfig {
     /// An error of this group's `setting`, with its place if the group comes from a file.
     pub fn diagnostic(&self, setting: &'static str, problem: impl Into<String>, hint: impl Into<String>) -> Diagnostic {
         let (line, column) = self.places.of(setting);
-        Diagnostic {
-            file: self.places.file.clone(),
-            line,
-            column,
-            place: format!("group \"{}\".{setting}", self.name),
-            problem: problem.into(),
-            hint: hint.into(),
-            fix: Default::default(),
-        }
+        let place = format!("group \"{}\".{setting}", self.name);
+        Diagnostic { file: self.places.file.clone(), line, column, ..Diagnostic::unplaced(place, problem, hint) }
     }
 }
 

@@ -41,7 +41,7 @@ use crate::session::MatchedKey;
 use crate::status::OriginStatus;
 use crate::targets::{AllowedTargets, Targets};
 use crate::write::batch::{GroupWrites, Sending, with_captures};
-use crate::write::{NewValue, Write, WriteChange, WriteError, Written};
+use crate::write::{Write, WriteChange, WriteError, Written};
 use change_groups::Batchers;
 
 /// The groups, and the databases that answer their loads.
@@ -404,27 +404,6 @@ impl Origin {
         Some(LoadRequest { matched: MatchedKey { key, captures }, waiter: Waiter::new(recipient, waiting, deadline) })
     }
 
-    /// Saves a value in the primary, and waits for the commit.
-    ///
-    /// # Errors
-    /// When no commit was confirmed. The error says whether the value may have been committed, and
-    /// whether a retry can help.
-    pub fn save(&self, group: GroupId, key: Bytes, value: NewValue) -> BoxFuture<'_, Result<Written, WriteError>> {
-        async move { self.write(group, Write { key, change: WriteChange::Save(value) }).await }.boxed()
-    }
-
-    /// Removes a key's row from the primary, and waits for the commit.
-    ///
-    /// # Errors
-    /// As for [`Origin::save`]; [`WriteError::NoStatement`] if the group has no `remove`.
-    pub fn remove(&self, group: GroupId, key: Bytes) -> BoxFuture<'_, Result<Written, WriteError>> {
-        async move { self.write(group, Write { key, change: WriteChange::Remove }).await }.boxed()
-    }
-
-    async fn write(&self, group: GroupId, write: Write) -> Result<Written, WriteError> {
-        self.write_all(group, vec![write], &|| true).await.pop().unwrap_or(Err(WriteError::NoStatement))
-    }
-
     /// Writes many keys of one group to the primary, in their order, and returns a result for each.
     ///
     /// Hundreds of writes share a transaction. If the database refuses a write, it still commits
@@ -434,6 +413,8 @@ impl Origin {
     /// `may_begin` is called before each batch, when a connection is free. If it returns false,
     /// this batch and the later ones are not sent. Otherwise the last statement of the batch begins
     /// within about [`Origin::load_timeout`].
+    ///
+    /// An error says whether the write may have been committed, and whether a retry can help.
     pub fn write_all<'w>(
         &'w self,
         group: GroupId,

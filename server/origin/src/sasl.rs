@@ -64,9 +64,10 @@ impl Sasl {
             (State::Last(expected), _) => {
                 let shown = String::from_utf8_lossy(message);
                 let shown = attribute(&shown, 'v').and_then(|text| BASE64.decode(text).ok());
-                match shown == Some(expected) {
-                    true => Ok(None),
-                    false => Err("the server has not proved that it knows the user's password".to_owned()),
+                if shown == Some(expected) {
+                    Ok(None)
+                } else {
+                    Err("the server has not proved that it knows the user's password".to_owned())
                 }
             }
             (State::Done, _) => Ok(None),

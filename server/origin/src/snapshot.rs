@@ -7,8 +7,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use prost::encoding::{decode_varint, encode_varint};
-
 /// A transaction's id with its epoch, as `pg_current_xact_id()` returns it. Postgres uses each id
 /// only once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -55,7 +53,7 @@ pub struct Snapshot {
 /// The most ids from `xmax` on that [`Snapshot::and`] adds to the running transactions.
 const MAX_BEGUN_SINCE: u64 = 1000;
 
-/// The text or the bytes are not a snapshot.
+/// The text or the numbers are not a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it is not a snapshot")]
 pub struct NoSnapshot;
@@ -130,46 +128,6 @@ impl Snapshot {
         let reaches = other.xmax <= self.xmax || (other.xmin <= self.xmax && unseen == other.xmax.0 - self.xmax.0);
         running && reaches
     }
-
-    /// Appends a compact form. It has `xmin`, the distance from `xmin` to `xmax`, the number of
-    /// running transactions, and the distance from each of them to the one before. The first
-    /// distance counts from `xmin`. Each number is a varint (LEB128).
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_varint(self.xmin.0, out);
-        encode_varint(self.xmax.0 - self.xmin.0, out);
-        encode_varint(self.in_progress.len() as u64, out);
-        let mut before = self.xmin.0;
-        for xid in &self.in_progress {
-            encode_varint(xid.0 - before, out);
-            before = xid.0;
-        }
-    }
-
-    /// Reads the result of [`Snapshot::encode`] from the beginning of `bytes`, and leaves the rest.
-    ///
-    /// # Errors
-    /// When `bytes` does not begin with a snapshot.
-    pub fn decode(bytes: &mut &[u8]) -> Result<Self, NoSnapshot> {
-        let xmin = number(bytes)?;
-        let xmax = xmin.checked_add(number(bytes)?).ok_or(NoSnapshot)?;
-        let count = number(bytes)?;
-        // Each id takes at least one byte. Without this check, a few bytes with a large count would
-        // reserve gigabytes of memory.
-        if count > bytes.len() as u64 {
-            return Err(NoSnapshot);
-        }
-        let mut before = xmin;
-        let mut in_progress = Vec::with_capacity(count as usize);
-        for _ in 0..count {
-            before = before.checked_add(number(bytes)?).ok_or(NoSnapshot)?;
-            in_progress.push(Xid(before));
-        }
-        Snapshot::new(Xid(xmin), Xid(xmax), in_progress)
-    }
-}
-
-fn number(bytes: &mut &[u8]) -> Result<u64, NoSnapshot> {
-    decode_varint(bytes).map_err(|_| NoSnapshot)
 }
 
 impl FromStr for Snapshot {
@@ -243,19 +201,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn wrong_bytes_are_refused() {
-        let mut bytes = Vec::new();
-        parsed("300:5000:300,4000").encode(&mut bytes);
-        assert_eq!(bytes.len(), 8);
-        for length in 0..bytes.len() {
-            assert_eq!(Snapshot::decode(&mut &bytes[..length]), Err(NoSnapshot), "{length} bytes");
-        }
-        for bytes in [&[0xff; 11][..], &[1, 1, 200, 1], &[1, 0, 1, 0], &[2, 1, 1, 1]] {
-            assert_eq!(Snapshot::decode(&mut &*bytes), Err(NoSnapshot), "{bytes:?}");
-        }
-    }
-
     /// Snapshots of few transactions, so that they often differ in one only.
     fn snapshot() -> impl Strategy<Value = Snapshot> {
         (1_u64..20, 0_u64..12, prop::collection::vec(0_u64..12, 0..6)).prop_map(|(xmin, length, running)| {
@@ -291,26 +236,19 @@ mod tests {
         }
 
         #[test]
-        fn text_and_encoded_snapshots_are_parsed_back(xmin in any::<u64>(), lengths in prop::collection::vec(0_u64..1 << 40, 1..6), rest in any::<[u8; 3]>()) {
+        fn a_printed_snapshot_is_parsed_back(xmin in any::<u64>(), lengths in prop::collection::vec(0_u64..1 << 40, 1..6)) {
             let mut ids: Vec<Xid> = lengths.iter().scan(xmin >> 1, |at, length| { *at += length; Some(Xid(*at)) }).collect();
             let xmax = Xid(ids.last().unwrap().0 + 1);
             ids.retain(|xid| xid.0 % 2 == 0);
             let snapshot = Snapshot::new(Xid(xmin >> 1), xmax, ids).unwrap();
             prop_assert_eq!(&snapshot.to_string().parse::<Snapshot>().unwrap(), &snapshot);
-            let mut bytes = Vec::new();
-            snapshot.encode(&mut bytes);
-            bytes.extend(rest);
-            let mut left = &bytes[..];
-            prop_assert_eq!(&Snapshot::decode(&mut left).unwrap(), &snapshot);
-            prop_assert_eq!(left, &rest[..]);
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..40), text in "[0-9:,]{0,20}") {
-            if let Ok(snapshot) = Snapshot::decode(&mut &bytes[..]) {
+        fn any_text_is_read_or_refused(text in "[0-9:,]{0,20}") {
+            if let Ok(snapshot) = text.parse::<Snapshot>() {
                 prop_assert!(snapshot.xmin() <= snapshot.xmax());
             }
-            let _read = text.parse::<Snapshot>();
         }
 
         #[test]

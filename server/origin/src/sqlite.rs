@@ -370,9 +370,10 @@ pub fn session_error(error: sqlx::Error) -> SessionError {
         return SessionError::Unreachable(error.to_string());
     };
     let code = database.code().unwrap_or_default().into_owned();
-    match TOO_SLOW.contains(&primary_code(&code)) {
-        true => SessionError::TooSlow,
-        false => SessionError::Statement { code, message: database.message().to_owned(), hint: String::new() },
+    if TOO_SLOW.contains(&primary_code(&code)) {
+        SessionError::TooSlow
+    } else {
+        SessionError::Statement { code, message: database.message().to_owned(), hint: String::new() }
     }
 }
 

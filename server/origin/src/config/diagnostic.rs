@@ -9,7 +9,7 @@ use crate::logging::text::on_one_line;
 ///
 /// Functions collect errors instead of returning the first one, so that the user sees all of them
 /// at once.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Diagnostic {
     /// The file as the user named it. Empty for an error outside of files, such as in a flag.
     pub file: String,
@@ -29,23 +29,13 @@ pub struct Diagnostic {
 impl Diagnostic {
     /// An error outside of files.
     pub fn unplaced(place: impl Into<String>, problem: impl Into<String>, hint: impl Into<String>) -> Self {
-        Diagnostic {
-            file: String::new(),
-            line: 0,
-            column: 0,
-            place: place.into(),
-            problem: problem.into(),
-            hint: hint.into(),
-            fix: Default::default(),
-        }
+        Diagnostic { place: place.into(), problem: problem.into(), hint: hint.into(), ..Diagnostic::default() }
     }
 
     pub fn fixed_by(self, fix: Vec<String>) -> Self {
         Diagnostic { fix: fix.into(), ..self }
     }
-}
 
-impl Diagnostic {
     /// The text of an error that does not stop the command.
     pub fn as_warning(&self) -> String {
         self.with_level("warning")

@@ -45,15 +45,7 @@ impl<'t> Lines<'t> {
         hint: impl Into<String>,
     ) -> Diagnostic {
         let (line, column) = self.place_of(at.start);
-        Diagnostic {
-            file: self.file.to_owned(),
-            line,
-            column,
-            place: place.into(),
-            problem: problem.into(),
-            hint: hint.into(),
-            fix: Default::default(),
-        }
+        Diagnostic { file: self.file.to_owned(), line, column, ..Diagnostic::unplaced(place, problem, hint) }
     }
 }
 

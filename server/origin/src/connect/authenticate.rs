@@ -30,7 +30,7 @@ pub(super) async fn answer(
     host: &Host,
 ) -> Result<(), SessionError> {
     let is_encrypted = wire.is_encrypted;
-    let password = || account.password.find(host, (account.user, &account.parameters.database), is_encrypted);
+    let password = || account.password.find(host, account.user, &account.parameters.database, is_encrypted);
     let proof = match split(request) {
         (OK, _) => return Ok(()),
         (SASL, _) => return by_scram(wire, &password().await?).await,

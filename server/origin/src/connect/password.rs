@@ -50,7 +50,8 @@ impl Password {
     pub(super) async fn find(
         &self,
         host: &Host,
-        (user, database): (&str, &str),
+        user: &str,
+        database: &str,
         is_encrypted: bool,
     ) -> Result<String, SessionError> {
         let (own_host, own_user, database) = (host.clone(), user.to_owned(), database.to_owned());

@@ -117,9 +117,10 @@ impl Pem {
     }
 
     fn contents(&self) -> Result<Vec<u8>, String> {
-        match self.is_inline() {
-            true => Ok(self.value.as_bytes().to_vec()),
-            false => fs::read(&self.value).map_err(|error| self.diagnostic(format!("{}: {error}", self.value))),
+        if self.is_inline() {
+            Ok(self.value.as_bytes().to_vec())
+        } else {
+            fs::read(&self.value).map_err(|error| self.diagnostic(format!("{}: {error}", self.value)))
         }
     }
 

@@ -79,10 +79,7 @@ pub fn without_password(url: &str) -> String {
         Some((user, host)) => format!("{}@{host}", &user[..password_start(user).unwrap_or(user.len())]),
         None => authority.to_owned(),
     };
-    let (path, query) = match tail.split_once('?') {
-        Some((path, query)) => (path, query),
-        None => (tail, ""),
-    };
+    let (path, query) = split(tail, '?');
     let path = path.find(['&', ';']).filter(|_| has_password(path)).map_or(path, |end| &path[..end]);
     let shown: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty() && !may_be_secret(scheme, pair)).collect();
     let mark = if shown.is_empty() { "" } else { "?" };

@@ -14,21 +14,26 @@ use crate::sql::placeholder::Query;
 pub(crate) fn diagnostics_of(config: &OriginConfig, groups: &[GroupConfig]) -> Vec<Diagnostic> {
     let mut diagnostics = conflicts_among(groups);
     for group in groups {
-        check_statements(group, &mut diagnostics);
-        check_load_many(group, &mut diagnostics);
-        check_array_key(group, &mut diagnostics);
-        diagnostics.extend(diagnostic_of_arrays(config, group));
-        check_invalidations(group, &mut diagnostics);
-        diagnostics.extend(check_reads(group));
-        check_switches(group, &mut diagnostics);
-        check_writes(group, &mut diagnostics);
+        check_group(group, Some(config), &mut diagnostics);
     }
     diagnostics
 }
 
+/// Checks one group by itself. `config` is `None` while the origin is unknown, as in a groups file.
+pub(crate) fn check_group(group: &GroupConfig, config: Option<&OriginConfig>, diagnostics: &mut Vec<Diagnostic>) {
+    check_statements(group, diagnostics);
+    check_load_many(group, diagnostics);
+    check_array_key(group, diagnostics);
+    diagnostics.extend(config.and_then(|config| diagnostic_of_arrays(config, group)));
+    check_invalidations(group, diagnostics);
+    diagnostics.extend(check_reads(group));
+    check_switches(group, diagnostics);
+    check_writes(group, diagnostics);
+}
+
 /// `load_many` gets arrays, which SQLite does not have.
 fn diagnostic_of_arrays(config: &OriginConfig, group: &GroupConfig) -> Option<Diagnostic> {
-    let is_sqlite = config.url.starts_with("sqlite:");
+    let is_sqlite = config.is_sqlite();
     if is_sqlite && group.key.is_array() {
         return Some(group.diagnostic("key", "a key with an array needs Postgres", "write a {…} for each parameter"));
     }
@@ -40,7 +45,7 @@ fn diagnostic_of_arrays(config: &OriginConfig, group: &GroupConfig) -> Option<Di
 }
 
 /// Refuses the settings that rely on one spelling of each key, if the key has an array.
-pub(crate) fn check_array_key(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
+fn check_array_key(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
     let settings = [
         ("write", group.write != WriteStrategy::None),
         ("preload", group.preload.is_some()),
@@ -52,11 +57,8 @@ pub(crate) fn check_array_key(group: &GroupConfig, diagnostics: &mut Vec<Diagnos
     }
     if group.key.is_array() && group.invalidated_by.iter().any(|table| !table.columns.is_empty()) {
         let problem = "columns cannot name a key with an array, because a parameter may be NULL or a list";
-        diagnostics.push(group.diagnostic(
-            "invalidated_by",
-            problem,
-            "write \"auto\", or name the tables without columns",
-        ));
+        let hint = "write \"auto\", or name the tables without columns";
+        diagnostics.push(group.diagnostic("invalidated_by", problem, hint));
     }
 }
 
@@ -65,26 +67,17 @@ pub fn conflicts_among(groups: &[GroupConfig]) -> Vec<Diagnostic> {
     let (mut diagnostics, mut names) = (Vec::new(), HashSet::new());
     let patterns = PatternIndex::new(groups.iter().map(|group| &group.key));
     if let Some(group) = groups.get(MAX_GROUPS) {
-        diagnostics.push(group.diagnostic(
-            "name",
-            format!("there are more than {MAX_GROUPS} groups"),
-            "combine some of them",
-        ));
+        let problem = format!("there are more than {MAX_GROUPS} groups");
+        diagnostics.push(group.diagnostic("name", problem, "combine some of them"));
     }
     for (index, group) in groups.iter().enumerate() {
         if group.is_learned() {
-            diagnostics.push(group.diagnostic(
-                "name",
-                format!("names that begin with {NAME_PREFIX} are reserved"),
-                "choose another name",
-            ));
+            let problem = format!("names that begin with {NAME_PREFIX} are reserved");
+            diagnostics.push(group.diagnostic("name", problem, "choose another name"));
         }
         if !names.insert(&group.name) {
-            diagnostics.push(group.diagnostic(
-                "name",
-                "another group has the same name",
-                "give each group its own name",
-            ));
+            let problem = "another group has the same name";
+            diagnostics.push(group.diagnostic("name", problem, "give each group its own name"));
         }
         if let Some(other) = patterns.first_covering(&group.key).and_then(|first| groups[..index].get(first)) {
             diagnostics.push(group.diagnostic(
@@ -101,7 +94,7 @@ pub fn conflicts_among(groups: &[GroupConfig]) -> Vec<Diagnostic> {
 }
 
 /// Checks a group's statements without the database.
-pub(crate) fn check_statements(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
+fn check_statements(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
     let captures = group.key.names().len();
     let statements = [
         ("load", Some(&group.load), captures),
@@ -116,18 +109,13 @@ pub(crate) fn check_statements(group: &GroupConfig, diagnostics: &mut Vec<Diagno
                 diagnostics.push(group.diagnostic(setting, format!("it is not an SQL statement: {error}"), ""))
             }
             Ok(query) if query.highest() > parameters => {
-                diagnostics.push(group.diagnostic(
-                    setting,
-                    format!("it uses ${}, but there {}", query.highest(), are_parameters(parameters)),
-                    format!("the captures of `{}` are $1, $2 … in order{}", group.key, value_follows(setting)),
-                ));
+                let problem = format!("it uses ${}, but there {}", query.highest(), are_parameters(parameters));
+                let hint = format!("the captures of `{}` are $1, $2 … in order{}", group.key, value_follows(setting));
+                diagnostics.push(group.diagnostic(setting, problem, hint));
             }
             Ok(query) if setting == "load" && captures > 0 && query.highest() == 0 => {
-                diagnostics.push(group.diagnostic(
-                    setting,
-                    format!("it uses no capture of `{}`, so every key would have the same value", group.key),
-                    "write $1 where the first capture belongs",
-                ));
+                let problem = format!("it uses no capture of `{}`, so every key would have the same value", group.key);
+                diagnostics.push(group.diagnostic(setting, problem, "write $1 where the first capture belongs"));
             }
             Ok(_) => {}
         }
@@ -135,15 +123,12 @@ pub(crate) fn check_statements(group: &GroupConfig, diagnostics: &mut Vec<Diagno
 }
 
 /// Checks a group's `load_many` without the database.
-pub(crate) fn check_load_many(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
+fn check_load_many(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
     let Some(many) = &group.load_many else { return };
     if group.as_.has_many_rows() {
         let problem = format!("it has no effect on values of the type `{}`", group.as_.as_str());
-        return diagnostics.push(group.diagnostic(
-            "load_many",
-            problem,
-            "leave it out; `load` is used for many keys at once",
-        ));
+        let hint = "leave it out; `load` is used for many keys at once";
+        return diagnostics.push(group.diagnostic("load_many", problem, hint));
     }
     if group.key.names().len() == 0 {
         let problem = format!("`{}` is a single key, so there are never several to load", group.key);
@@ -159,16 +144,13 @@ pub(crate) fn check_load_many(group: &GroupConfig, diagnostics: &mut Vec<Diagnos
     }
     if let Some(added) = many.iter().find(|number| !one.contains(number)) {
         let problem = format!("it uses ${added}, which `load` does not use");
-        diagnostics.push(group.diagnostic(
-            "load_many",
-            problem,
-            "`load` and `load_many` must return the same value for a key",
-        ));
+        let hint = "`load` and `load_many` must return the same value for a key";
+        diagnostics.push(group.diagnostic("load_many", problem, hint));
     }
 }
 
 /// Checks a group's `invalidated_by` and `feed` without the database.
-pub(crate) fn check_invalidations(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
+fn check_invalidations(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
     let mut refuse =
         |setting, problem: String, hint: String| diagnostics.push(group.diagnostic(setting, problem, hint));
     let captures = group.key.names().len();
@@ -212,7 +194,7 @@ pub(crate) fn check_invalidations(group: &GroupConfig, diagnostics: &mut Vec<Dia
 }
 
 /// Refuses `reads = "current"` beside a setting with which a read could miss a commit.
-pub(crate) fn check_reads(group: &GroupConfig) -> Option<Diagnostic> {
+fn check_reads(group: &GroupConfig) -> Option<Diagnostic> {
     let (problem, hint) = match (group.reads, group.change_feed()) {
         (Reads::Cached, _) => return None,
         (Reads::Current, None) if !group.places.has("invalidated_by") => (
@@ -232,30 +214,24 @@ pub(crate) fn check_reads(group: &GroupConfig) -> Option<Diagnostic> {
 }
 
 /// Checks that `read_only` and `compress` fit the group's other settings.
-pub(crate) fn check_switches(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
+fn check_switches(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
     if group.is_read_only && group.write != WriteStrategy::None {
         let problem = "it forbids the writes that `write` sends to the database";
         diagnostics.push(group.diagnostic("read_only", problem, "leave one of them out"));
     }
     if group.compresses && group.as_ != Shape::String && !group.as_.is_json() {
         let problem = format!("a {} cannot be compressed", group.as_.as_str());
-        diagnostics.push(group.diagnostic(
-            "compress",
-            problem,
-            "leave it out, or use the type string, json, json_array or rows",
-        ));
+        let hint = "leave it out, or use the type string, json, json_array or rows";
+        diagnostics.push(group.diagnostic("compress", problem, hint));
     }
 }
 
 /// Checks a group's `write`, `save` and `remove` without the database.
-pub(crate) fn check_writes(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
+fn check_writes(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
     if group.write != WriteStrategy::None && group.as_.is_array() {
         let hint = "write the rows by a group with as = \"json\", whose key names one row";
-        return diagnostics.push(group.diagnostic(
-            "write",
-            format!("as = \"{}\" cannot be written", group.as_.as_str()),
-            hint,
-        ));
+        let problem = format!("as = \"{}\" cannot be written", group.as_.as_str());
+        return diagnostics.push(group.diagnostic("write", problem, hint));
     }
     if group.write == WriteStrategy::None {
         return;
@@ -264,11 +240,9 @@ pub(crate) fn check_writes(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic
     let value = captures + 1;
     let Some(save) = &group.save else {
         let keys: String = (1..=captures).map(|place| format!("${place} and ")).collect();
-        return diagnostics.push(group.diagnostic(
-            "write",
-            format!("`{}` needs the statement `save`", group.write.as_str()),
-            format!("add save = \"INSERT … ON CONFLICT … DO UPDATE …\" with {keys}the value as ${value}"),
-        ));
+        let problem = format!("`{}` needs the statement `save`", group.write.as_str());
+        let hint = format!("add save = \"INSERT … ON CONFLICT … DO UPDATE …\" with {keys}the value as ${value}");
+        return diagnostics.push(group.diagnostic("write", problem, hint));
     };
     // `check_statements` reports statements that cannot be parsed.
     let Ok(used) = Query::parse(save).map(|query| query.used()) else { return };
@@ -280,11 +254,8 @@ pub(crate) fn check_writes(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic
         let lost = used.and_then(|used| (1..=captures).find(|place| !used.contains(place)));
         if let Some(place) = lost {
             let problem = format!("it does not use ${place}, so it would also write rows of other keys");
-            diagnostics.push(group.diagnostic(
-                setting,
-                problem,
-                format!("the captures of `{}` are $1, $2 … in order", group.key),
-            ));
+            let hint = format!("the captures of `{}` are $1, $2 … in order", group.key);
+            diagnostics.push(group.diagnostic(setting, problem, hint));
         }
     }
 }

@@ -244,13 +244,12 @@ impl Origin {
         before_loads();
         let mut after = Vec::with_capacity(before.len());
         for served in before.all() {
-            after.push(match is_same(&batchers, served.name()) {
-                true => Arc::clone(served),
-                false => {
-                    *served.load.invalidated_at.lock() = Instant::now();
-                    let id = batchers.new_id();
-                    self.renewed(&batchers, served, id)
-                }
+            after.push(if is_same(&batchers, served.name()) {
+                Arc::clone(served)
+            } else {
+                *served.load.invalidated_at.lock() = Instant::now();
+                let id = batchers.new_id();
+                self.renewed(&batchers, served, id)
             });
         }
         self.groups.store(Arc::new(before.replaced_by(before.version(), after)));

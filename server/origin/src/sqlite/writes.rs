@@ -136,8 +136,9 @@ fn write_failure(error: sqlx::Error) -> Failure {
         return Failure { is_broken: true, ..Failure::try_again(&error.to_string()) };
     };
     let code = database.code().unwrap_or_default();
-    match REFUSED.contains(&primary_code(&code)) {
-        true => Failure::refused(&code, database.message()),
-        false => Failure::try_again(database.message()),
+    if REFUSED.contains(&primary_code(&code)) {
+        Failure::refused(&code, database.message())
+    } else {
+        Failure::try_again(database.message())
     }
 }

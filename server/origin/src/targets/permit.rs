@@ -20,7 +20,7 @@ use crate::session::SessionError;
 use crate::targets::breaker::{BreakerState, Pass, QueryOutcome};
 
 /// A connection that was idle for longer is pinged before it is used.
-pub(super) const PING_AFTER_IDLE: Duration = Duration::from_secs(1);
+const PING_AFTER_IDLE: Duration = Duration::from_secs(1);
 
 /// The longest time for which connections are used without a login that shows where the primary's
 /// URL leads. So loads and writes leave a former primary within this time.

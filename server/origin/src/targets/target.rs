@@ -8,7 +8,6 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::permit::PING_AFTER_IDLE;
 use super::share::Share;
 use crate::connect::Purpose;
 use crate::endpoint::{Endpoint, Generation};
@@ -35,6 +34,9 @@ const REPORT_REFUSALS_EVERY: Duration = Duration::from_secs(60);
 /// primary. After a failover, a name leads to the former primary for some seconds. The life grows
 /// while this lasts, because the URL may name a standby on purpose.
 const READER_LIFETIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+
+/// The time limit for closing one connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One database.
 #[derive(Debug)]
@@ -319,7 +321,7 @@ impl State {
 pub(super) async fn close_all(connections: Vec<Connection>) {
     for connection in connections {
         // A database that does not answer must not delay the others.
-        let _ = tokio::time::timeout(PING_AFTER_IDLE, connection.session.close()).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, connection.session.close()).await;
     }
 }
 

@@ -315,9 +315,10 @@ async fn write_all_or_parts(
     limits: WriteLimits,
 ) -> Sent {
     let mut results = Vec::with_capacity(writes.len());
-    let mut parts: Vec<(&[PreparedWrite], bool)> = match plan.takes_batches() {
-        true => vec![(writes, false)],
-        false => writes.chunks(1).rev().map(|one| (one, false)).collect(),
+    let mut parts: Vec<(&[PreparedWrite], bool)> = if plan.takes_batches() {
+        vec![(writes, false)]
+    } else {
+        writes.chunks(1).rev().map(|one| (one, false)).collect()
     };
     while let Some((part, each_by_itself)) = parts.pop() {
         if part.is_empty() {

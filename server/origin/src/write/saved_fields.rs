@@ -92,9 +92,10 @@ fn function_around(tokens: &[&str]) -> Option<String> {
 
 /// The name that a token stands for, if it is a name.
 fn identifier(token: &str) -> Option<String> {
-    match token.starts_with(|first: char| first.is_alphabetic() || first == '_') {
-        true => Some(token.to_ascii_lowercase()),
-        false => unquoted(token, '"'),
+    if token.starts_with(|first: char| first.is_alphabetic() || first == '_') {
+        Some(token.to_ascii_lowercase())
+    } else {
+        unquoted(token, '"')
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use forebay_feed::Seen;
 use forebay_origin::{BreakerState, NewValue, Origin, OriginConfig, WriteError, Written, Xid};
 use forebay_test_postgres::TestPostgres;
@@ -107,8 +106,7 @@ impl Endpoint {
 }
 
 async fn save(origin: &Origin) -> Result<Written, WriteError> {
-    let key = Bytes::from_static(b"port:1");
-    origin.save(origin.group_of(&key).unwrap(), key, NewValue::Whole("saved".into())).await
+    crate::writes::save(origin, "port:1", NewValue::Whole("saved".into())).await
 }
 
 const SAVED: &str = "SELECT name FROM products WHERE id = 1";

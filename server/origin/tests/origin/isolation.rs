@@ -108,7 +108,7 @@ async fn loads_take_the_open_connections_while_a_pooler_has_no_session_for_a_log
 
 /// Loads 200 keys as one batch. Each twentieth is `bad`, and must fail with an error that has the
 /// second text. `{}` in these texts is the key's number.
-async fn assert_only_bad_keys_fail(origin: &Origin, good: &str, (bad, quoted): (&str, &str)) {
+async fn assert_only_bad_keys_fail(origin: &Origin, good: &str, bad: &str, quoted: &str) {
     let is_bad = |number: usize| number % 20 == 7;
     let numbered = |text: &str, number: usize| text.replace("{}", &number.to_string());
     let keys: Vec<String> = (0..200).map(|number| numbered(if is_bad(number) { bad } else { good }, number)).collect();
@@ -133,9 +133,9 @@ async fn only_the_keys_that_make_a_query_fail_get_an_error_and_each_gets_its_own
         group("search", "search:{words}", "SELECT to_tsquery('simple', $1)", "string"),
     ];
     let origin = shop::origin(shop::long_timeout_at(&postgres.url("old")), groups).await;
-    assert_only_bad_keys_fail(&origin, "inet:10.0.0.{}", ("inet:unknown{}", "\"unknown{}\"")).await;
-    assert_only_bad_keys_fail(&origin, "word:é{}", ("word:🙂{}", "has no equivalent in encoding")).await;
-    assert_only_bad_keys_fail(&origin, "search:a{}", ("search:a{} b", "\"a{} b\"")).await;
+    assert_only_bad_keys_fail(&origin, "inet:10.0.0.{}", "inet:unknown{}", "\"unknown{}\"").await;
+    assert_only_bad_keys_fail(&origin, "word:é{}", "word:🙂{}", "has no equivalent in encoding").await;
+    assert_only_bad_keys_fail(&origin, "search:a{}", "search:a{} b", "\"a{} b\"").await;
     origin.close().await;
 }
 

@@ -30,7 +30,7 @@ fn shown(value: Option<Value>) -> String {
 }
 
 /// A table `items` with columns of these types, and an origin that has loaded and written.
-async fn items(postgres: &TestPostgres, (id, value): (&str, &str)) -> Origin {
+async fn items(postgres: &TestPostgres, id: &str, value: &str) -> Origin {
     let table = format!("DROP TABLE IF EXISTS items; CREATE TABLE items (id {id} PRIMARY KEY, v {value})");
     postgres.sql("postgres", &table).await;
     let origin = shop::origin(shop::long_timeout(postgres), groups(ITEMS)).await;
@@ -139,7 +139,7 @@ async fn a_key_of_a_new_type_finds_its_row_at_once() {
         ("float4", "float8", "0.1"),
         ("text", "char(5)", "ab "),
     ] {
-        let origin = items(&postgres, (before, "text")).await;
+        let origin = items(&postgres, before, "text").await;
         assert_eq!(text(&origin, format!("item:{key}")).await, None);
         let change = format!("ALTER TABLE items ALTER id TYPE {after}; INSERT INTO items VALUES ('{key}', 'new')");
         postgres.sql("postgres", &change).await;
@@ -159,7 +159,7 @@ async fn a_write_has_the_new_types_at_once() {
         ("text", "ALTER v TYPE inet USING NULL", "1", "10.0.0.1"),
     ] {
         for writes in [1, 2] {
-            let origin = items(&postgres, ("int", before)).await;
+            let origin = items(&postgres, "int", before).await;
             postgres.sql("postgres", &format!("ALTER TABLE items {change}")).await;
             let written = write_all(&origin, vec![(format!("item:{key}"), Some(value.to_owned())); writes]).await;
             assert!(written.iter().all(Result::is_ok), "{change}: {written:?}");

@@ -109,13 +109,16 @@ pub(crate) fn fields(fields: &[(&'static str, Option<&'static str>)]) -> NewValu
 }
 
 pub(crate) async fn save(origin: &Origin, key: &str, value: NewValue) -> Result<Written, WriteError> {
-    let group = origin.group_of(key.as_bytes()).expect("a group has the key");
-    origin.save(group, key.to_owned().into(), value).await
+    write_one(origin, key, WriteChange::Save(value)).await
 }
 
 pub(crate) async fn remove(origin: &Origin, key: &str) -> Result<Written, WriteError> {
+    write_one(origin, key, WriteChange::Remove).await
+}
+
+async fn write_one(origin: &Origin, key: &str, change: WriteChange) -> Result<Written, WriteError> {
     let group = origin.group_of(key.as_bytes()).expect("a group has the key");
-    origin.remove(group, key.to_owned().into()).await
+    origin.write_all(group, vec![Write { key: key.to_owned().into(), change }], &|| true).await.remove(0)
 }
 
 /// Saves the value of each key; `None` removes the key.

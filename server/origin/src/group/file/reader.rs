@@ -4,14 +4,12 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use toml::Spanned;
-use toml::de::{DeArray, DeTable, DeValue};
+use toml::de::{DeTable, DeValue};
 
 use crate::config::diagnostic::{Diagnostic, nearest};
 use crate::config::duration;
 use crate::config::lines::{Lines, Span};
-use crate::group::diagnostics::{
-    check_array_key, check_invalidations, check_load_many, check_reads, check_statements, check_switches, check_writes,
-};
+use crate::group::diagnostics::check_group;
 use crate::group::invalidation::{Invalidation, InvalidationError};
 use crate::group::pattern::KeyPattern;
 use crate::group::{Feed, GroupConfig, Places, Reads, Refresh, Shape, WriteStrategy};
@@ -71,48 +69,33 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         }
         let key = self.key();
         let load = self.required("load").map(Cow::into_owned);
-        let load_many = self.text("load_many").map(Cow::into_owned);
         let as_ = self.shape();
-        let ttl = self.ttl();
-        let ttl_jitter = self.ttl_jitter();
-        let absent_ttl = self.absent_ttl();
-        let refresh = self.refresh();
-        let stale_if_error = self.duration("stale_if_error").filter(|length| !length.is_zero());
-        let write = self.write();
-        let preload = self.text("preload").map(Cow::into_owned);
-        let save = self.text("save").map(Cow::into_owned);
-        let remove = self.text("remove").map(Cow::into_owned);
-        let is_auto = self.is_auto();
-        let invalidated_by = if is_auto { Vec::new() } else { self.invalidated_by() };
-        let feed = self.feed();
-        let reads = self.reads();
-        let (is_read_only, compresses) = (self.switch("read_only"), self.switch("compress"));
         if self.value("min_acks").is_some() {
             self.refuse("min_acks", "this setting applies to all keys of a node", "set --min-acks on each node");
         }
-        let mut group = GroupConfig::new(name, key?, load?, as_);
-        group.load_many = load_many;
-        group.ttl = ttl;
-        group.ttl_jitter = ttl_jitter;
-        group.absent_ttl = absent_ttl;
-        group.refresh = refresh;
-        group.stale_if_error = stale_if_error;
-        group.write = write;
-        group.save = save;
-        group.preload = preload;
-        group.remove = remove;
-        (group.invalidated_by, group.is_auto) = (invalidated_by, is_auto);
-        group.feed = feed;
-        group.reads = reads;
-        (group.is_read_only, group.compresses) = (is_read_only, compresses);
-        group.places = self.places();
-        check_statements(&group, self.diagnostics);
-        check_load_many(&group, self.diagnostics);
-        check_array_key(&group, self.diagnostics);
-        check_invalidations(&group, self.diagnostics);
-        self.diagnostics.extend(check_reads(&group));
-        check_switches(&group, self.diagnostics);
-        check_writes(&group, self.diagnostics);
+        let is_auto = self.is_auto();
+        let group = GroupConfig {
+            load_many: self.text("load_many").map(Cow::into_owned),
+            ttl: self.ttl(),
+            ttl_jitter: self.ttl_jitter(),
+            absent_ttl: self.absent_ttl(),
+            refresh: self.refresh(),
+            stale_if_error: self.duration("stale_if_error").filter(|length| !length.is_zero()),
+            write: self.write(),
+            preload: self.text("preload").map(Cow::into_owned),
+            save: self.text("save").map(Cow::into_owned),
+            remove: self.text("remove").map(Cow::into_owned),
+            is_auto,
+            invalidated_by: if is_auto { Vec::new() } else { self.invalidated_by() },
+            feed: self.feed(),
+            reads: self.reads(),
+            is_read_only: self.switch("read_only"),
+            compresses: self.switch("compress"),
+            places: self.places(),
+            // This is evaluated last, so a group without `key` or `load` still gets the errors above.
+            ..GroupConfig::new(name, key?, load?, as_)
+        };
+        check_group(&group, None, self.diagnostics);
         Some(group)
     }
 
@@ -139,13 +122,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
 
     fn key(&mut self) -> Option<KeyPattern> {
         let text = self.required("key")?;
-        match KeyPattern::parse(&text) {
-            Ok(pattern) => Some(pattern),
-            Err(error) => {
-                self.refuse("key", error.to_string(), error.hint());
-                None
-            }
-        }
+        KeyPattern::parse(&text).map_err(|error| self.refuse("key", error.to_string(), error.hint())).ok()
     }
 
     /// The shape. If it is missing or wrong, this adds an error and returns `Shape::String`, so that
@@ -174,17 +151,10 @@ impl<'r, 'i> GroupReader<'r, 'i> {
             Some(DeValue::Integer(number)) => number.as_str().parse().ok(),
             Some(_) => None,
         };
-        match share.filter(|share| (0.0..1.0).contains(share)) {
-            Some(share) => share,
-            None => {
-                self.refuse(
-                    "ttl_jitter",
-                    "it is not a share of the ttl",
-                    "write a number from 0 to below 1, such as 0.1",
-                );
-                GroupConfig::DEFAULT_TTL_JITTER
-            }
-        }
+        share.filter(|share| (0.0..1.0).contains(share)).unwrap_or_else(|| {
+            self.refuse("ttl_jitter", "it is not a share of the ttl", "write a number from 0 to below 1, such as 0.1");
+            GroupConfig::DEFAULT_TTL_JITTER
+        })
     }
 
     fn absent_ttl(&mut self) -> Option<Duration> {
@@ -272,9 +242,9 @@ impl<'r, 'i> GroupReader<'r, 'i> {
     }
 
     fn invalidated_by(&mut self) -> Vec<Invalidation> {
-        let texts = match self.value("invalidated_by") {
+        let texts: Option<Vec<&str>> = match self.value("invalidated_by") {
             None => return Vec::new(),
-            Some(DeValue::Array(list)) => texts(list),
+            Some(DeValue::Array(list)) => list.iter().map(|item| item.get_ref().as_str()).collect(),
             Some(_) => None,
         };
         let Some(texts) = texts else {
@@ -322,14 +292,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
 
     fn required(&mut self, setting: &'static str) -> Option<Cow<'r, str>> {
         if self.value(setting).is_none() {
-            let place = self.place_of(setting);
-            let problem = "it is missing";
-            self.diagnostics.push(self.lines.diagnostic(
-                self.span.clone(),
-                place,
-                problem,
-                format!("every group needs {setting} = …"),
-            ));
+            self.refuse(setting, "it is missing", format!("every group needs {setting} = …"));
             return None;
         }
         self.text(setting)
@@ -380,13 +343,4 @@ impl<'r, 'i> GroupReader<'r, 'i> {
             settings: SETTINGS.iter().filter_map(place).collect(),
         }
     }
-}
-
-fn texts<'a>(list: &'a DeArray<'_>) -> Option<Vec<&'a str>> {
-    list.iter()
-        .map(|item| match item.get_ref() {
-            DeValue::String(text) => Some(text.as_ref()),
-            _ => None,
-        })
-        .collect()
 }

@@ -2,7 +2,7 @@
 //! changes, it reports a *gap*.
 
 use forebay_advisor::check;
-use forebay_feed::{ChangeFeed, FeedConfig, FeedState, feed_sql};
+use forebay_feed::{ChangeFeed, FeedConfig, FeedState};
 use forebay_origin::{Feed, Origin, OriginConfig, Snapshot};
 use forebay_test_postgres::TestPostgres;
 
@@ -82,7 +82,7 @@ async fn a_user_who_may_not_create_triggers_gets_the_sql_for_them() {
         status.diagnostics.iter().any(|diagnostic| diagnostic.hint.contains("the SQL that `forebay check` prints"))
     })
     .await;
-    let sql = feed_sql(&weak, &groups).await.unwrap();
+    let sql = forebay_feed::examine(&weak, &groups).await.unwrap().sql;
     postgres.sql("postgres", &sql).await;
     gap(&mut feed).await;
     postgres.sql("postgres", "UPDATE products SET name = 'x' WHERE id = 1").await;

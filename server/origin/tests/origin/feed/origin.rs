@@ -77,9 +77,10 @@ async fn the_feed_wal_names_a_pooler_that_refuses_replication() {
     let url = pooler.url("postgres");
     let mut psql = std::process::Command::new(program("psql"));
     let psql = psql.args(["-X", "-d", &format!("{url}?replication=database"), "-c", "IDENTIFY_SYSTEM"]).output();
-    match psql.unwrap().status.success() {
-        true => assert_followed(&shop.postgres, shop::long_timeout_at(&url), Feed::Wal).await,
-        false => assert_refused(&pooler, Feed::Wal).await,
+    if psql.unwrap().status.success() {
+        assert_followed(&shop.postgres, shop::long_timeout_at(&url), Feed::Wal).await
+    } else {
+        assert_refused(&pooler, Feed::Wal).await
     }
 }
 

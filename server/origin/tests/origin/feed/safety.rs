@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_feed::{ChangeFeed, FeedConfig, FeedEvent, feed_sql};
+use forebay_feed::{ChangeFeed, FeedConfig, FeedEvent};
 use forebay_origin::{Feed, Origin, OriginConfig};
 use forebay_test_postgres::TestPostgres;
 
@@ -85,7 +85,7 @@ async fn former_triggers_of_an_administrator_work_with_a_warning_until_the_scrip
             feed.status().diagnostics.iter().filter(|diagnostic| diagnostic.problem.contains("by NOTIFY")).count(),
             warnings
         );
-        postgres.sql("postgres", &feed_sql(&weak, &groups(&text)).await.unwrap()).await;
+        postgres.sql("postgres", &forebay_feed::examine(&weak, &groups(&text)).await.unwrap().sql).await;
     }
     feed.close().await;
 }
