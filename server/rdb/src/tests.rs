@@ -159,7 +159,9 @@ fn a_file_is_written_and_read_in_pieces() {
     let (field, fields) = (|number: usize| format!("{number:05}"), 20_000);
     write::header(&mut piece, RdbVersion::SNAPSHOT);
     write::field_deadlines(&mut piece, [(&b"00000"[..], 5)]);
-    write::collection_head(&mut piece, b"h", None, forebay_store::ObjectType::Hash, fields);
+    piece.push(kind::HASH);
+    write::string(&mut piece, b"h");
+    write::length(&mut piece, fields as u64);
     for number in 0..fields {
         checksum.update(&piece);
         file.append(&mut piece);

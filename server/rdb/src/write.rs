@@ -10,7 +10,7 @@ mod pieces;
 mod stream;
 pub(crate) mod values;
 
-use forebay_store::{EntryRef, ObjectType, UnixMillis, ValueRef};
+use forebay_store::{EntryRef, ObjectType, UnixMillis};
 
 use crate::checksum::Checksum;
 use crate::format::{FIELD_DEADLINES, RdbVersion, opcode, prefix};
@@ -49,12 +49,7 @@ pub fn entry(out: &mut Vec<u8>, version: RdbVersion, key: &[u8], entry: &EntryRe
     record(out, version, key, entry.deadline(), &entry.value());
 }
 
-/// As [`entry`], with the deadline and the value given separately.
-pub fn key(out: &mut Vec<u8>, version: RdbVersion, key: &[u8], deadline: Option<UnixMillis>, value: ValueRef<'_>) {
-    record(out, version, key, deadline, &value);
-}
-
-/// As [`key`], for a value that has been read. `newest` is the latest version that the file may
+/// As [`entry`], for a value that has been read. `newest` is the latest version that the file may
 /// have. Returns the version that this record needs.
 pub fn read_key(
     out: &mut Vec<u8>,
@@ -66,18 +61,8 @@ pub fn read_key(
     record(out, newest, key, deadline, value)
 }
 
-/// Begins a hash, list, set or sorted set. Exactly `len` calls of [`element`] must follow, with
-/// different fields or members. For a hash, [`field_deadlines`] comes before this call.
-///
-/// # Panics
-/// For a string or a stream.
-pub fn collection_head(out: &mut Vec<u8>, key: &[u8], deadline: Option<UnixMillis>, of: ObjectType, len: usize) {
-    head(out, key, deadline, values::plain_kind(of));
-    length(out, len as u64);
-}
-
-/// An element behind a [`collection_head`], in the parts of [`ValueRef::for_each_element`].
-pub fn element(out: &mut Vec<u8>, of: ObjectType, parts: &[&[u8]]) {
+/// An element of a collection, in the parts of `ValueRef::for_each_element`.
+pub(crate) fn element(out: &mut Vec<u8>, of: ObjectType, parts: &[&[u8]]) {
     string(out, parts[0]);
     match of {
         ObjectType::Hash => string(out, parts[1]),
@@ -88,7 +73,7 @@ pub fn element(out: &mut Vec<u8>, of: ObjectType, parts: &[&[u8]]) {
 
 /// Deadlines of fields of the next key, which must be a hash, in an AUX field that only this crate
 /// reads. Several calls may follow each other. All fields of one call must take less than 4 GiB.
-pub fn field_deadlines<'f>(out: &mut Vec<u8>, deadlines: impl IntoIterator<Item = (&'f [u8], UnixMillis)>) {
+pub(crate) fn field_deadlines<'f>(out: &mut Vec<u8>, deadlines: impl IntoIterator<Item = (&'f [u8], UnixMillis)>) {
     out.push(opcode::AUX);
     string(out, FIELD_DEADLINES);
     string_in_place(out, |out| {

@@ -91,7 +91,7 @@ impl Writable for RdbValue {
     }
 }
 
-pub(super) fn plain_kind(of: ObjectType) -> u8 {
+fn plain_kind(of: ObjectType) -> u8 {
     match of {
         ObjectType::Hash => kind::HASH,
         ObjectType::List => kind::LIST,
