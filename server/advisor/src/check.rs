@@ -162,13 +162,11 @@ struct ReportedDiagnostic {
 
 impl ReportedDiagnostic {
     fn into_diagnostic(self) -> Diagnostic {
-        match self.replicas.is_empty() {
-            true => self.diagnostic,
-            false => Diagnostic {
-                problem: format!("on {}: {}", self.replicas.join(", "), self.diagnostic.problem),
-                ..self.diagnostic
-            },
+        if self.replicas.is_empty() {
+            return self.diagnostic;
         }
+        let problem = format!("on {}: {}", self.replicas.join(", "), self.diagnostic.problem);
+        Diagnostic { problem, ..self.diagnostic }
     }
 }
 

@@ -122,9 +122,10 @@ fn look_up<'a>(
             selection.select(relations).map_err(TablesError::Diagnostics)?;
         let mut served = table_group::groups_of(tables, own, &mut passed_over);
         refuse_too_many(served.len() + own.len())?;
-        let following = match is_sqlite {
-            true => following::choose_for_sqlite(config, &mut served),
-            false => following::choose_feeds(config, &mut served).await.map_err(|error| failed(config, error))?,
+        let following = if is_sqlite {
+            following::choose_for_sqlite(config, &mut served)
+        } else {
+            following::choose_feeds(config, &mut served).await.map_err(|error| failed(config, error))?
         };
         if config.tables_reads == Reads::Current {
             following::require_feeds(&following).map_err(TablesError::Diagnostics)?;

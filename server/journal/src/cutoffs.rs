@@ -48,10 +48,8 @@ impl JournalReport {
             let _written = write!(text, " {epoch}:");
             for (place, (first, last)) in slots.ranges().enumerate() {
                 let comma = if place == 0 { "" } else { "," };
-                let _written = match first == last {
-                    true => write!(text, "{comma}{first}"),
-                    false => write!(text, "{comma}{first}-{last}"),
-                };
+                let _written =
+                    if first == last { write!(text, "{comma}{first}") } else { write!(text, "{comma}{first}-{last}") };
             }
         }
         text

@@ -171,9 +171,10 @@ fn visit_last_lines(path: &Path, bytes: u64, mut visit: impl FnMut(u64, &[u8])) 
 /// Lines of earlier releases have no checksum. They count as intact if they are JSON.
 fn is_intact(line: &[u8]) -> bool {
     let (start, end) = line.split_at(line.len().saturating_sub(ENDING));
-    match end.starts_with(CHECKSUM.as_bytes()) {
-        true => end == ending(start).as_bytes(),
-        false => serde_json::from_slice::<IgnoredAny>(line).is_ok(),
+    if end.starts_with(CHECKSUM.as_bytes()) {
+        end == ending(start).as_bytes()
+    } else {
+        serde_json::from_slice::<IgnoredAny>(line).is_ok()
     }
 }
 
