@@ -82,9 +82,10 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         for &shards in &options.shards {
             let simulated = simulate(options, spread, shards);
             let waited = simulated.waited as f64 / (simulated.requests * request_nanos) as f64;
-            let real = match shards <= REAL_SHARDS_MAX {
-                true => format!("{:.3}", run_real_threads(options, spread, shards).per_thousand()),
-                false => "–".to_owned(),
+            let real = if shards <= REAL_SHARDS_MAX {
+                format!("{:.3}", run_real_threads(options, spread, shards).per_thousand())
+            } else {
+                "–".to_owned()
             };
             println!("| {spread} | {shards} | {:.2} | {:.2} % | {real} |", simulated.per_thousand(), waited * 100.0);
         }

@@ -106,9 +106,11 @@ fn benchmark(server: &Contender, command: &str, pipeline: usize, requests: u64) 
         .args(words)
         .output()
         .map_err(|error| Failure::RedisBenchmark(error.to_string()))?;
-    match output.status.success() {
-        _ if interrupt::requested() => Err(LoadError::Interrupted.into()),
-        true => Ok(()),
-        false => Err(Failure::RedisBenchmark(String::from_utf8_lossy(&output.stderr).into_owned())),
+    if interrupt::requested() {
+        Err(LoadError::Interrupted.into())
+    } else if output.status.success() {
+        Ok(())
+    } else {
+        Err(Failure::RedisBenchmark(String::from_utf8_lossy(&output.stderr).into_owned()))
     }
 }

@@ -188,10 +188,11 @@ fn forebay_binary() -> Result<PathBuf, Failure> {
         let here = std::env::current_exe().unwrap_or_default();
         here.with_file_name("forebay")
     });
-    match path.exists() {
+    if path.exists() {
         // Each server runs in its own directory, so the path must be absolute.
-        true => path.canonicalize().map_err(|_| Failure::NoBinary(path)),
-        false => Err(Failure::NoBinary(path)),
+        path.canonicalize().map_err(|_| Failure::NoBinary(path))
+    } else {
+        Err(Failure::NoBinary(path))
     }
 }
 

@@ -96,10 +96,7 @@ pub(crate) fn ask(address: SocketAddr, request: &str) -> io::Result<String> {
 
 /// Returns the line, or fails if it is an error reply.
 fn no_error(line: String) -> io::Result<String> {
-    match ERRORS.iter().any(|error| line.starts_with(error)) {
-        true => Err(io::Error::other(line)),
-        false => Ok(line),
-    }
+    if ERRORS.iter().any(|error| line.starts_with(error)) { Err(io::Error::other(line)) } else { Ok(line) }
 }
 
 fn send(address: SocketAddr, request: &str) -> io::Result<BufReader<TcpStream>> {

@@ -92,9 +92,8 @@ fn files_below(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a directory entry").path()).collect();
     paths.sort();
     let is_wanted = |path: &PathBuf| path.extension() == Some(OsStr::new(extension));
-    let below = |path: PathBuf| match path.is_dir() {
-        true => files_below(&path, extension),
-        false => Some(path).filter(is_wanted).into_iter().collect(),
+    let below = |path: PathBuf| {
+        if path.is_dir() { files_below(&path, extension) } else { Some(path).filter(is_wanted).into_iter().collect() }
     };
     paths.into_iter().flat_map(below).collect()
 }

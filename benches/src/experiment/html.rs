@@ -38,12 +38,11 @@ fn table(figures: &[Figure]) -> String {
         let shared = distinct(of_row.iter().flatten().map(|figure| limits(figure)));
         let cells: String = of_row.iter().map(|figure| cell(*figure, shared.len() > 1)).collect();
         let below = if let [limits] = &shared[..] { limits } else { "" };
-        match cases.len() > CASES_BESIDE_LABEL {
-            false => format!("<tr><th>{}{below}</th>{cells}</tr>\n", measure.label),
-            true => {
-                let head = format!("<th class=\"above\" colspan=\"{}\">{}{below}</th>", cases.len() + 1, measure.label);
-                format!("<tr>{head}</tr>\n<tr><td></td>{cells}</tr>\n")
-            }
+        if cases.len() > CASES_BESIDE_LABEL {
+            let head = format!("<th class=\"above\" colspan=\"{}\">{}{below}</th>", cases.len() + 1, measure.label);
+            format!("<tr>{head}</tr>\n<tr><td></td>{cells}</tr>\n")
+        } else {
+            format!("<tr><th>{}{below}</th>{cells}</tr>\n", measure.label)
         }
     };
     let rows: String = distinct(figures.iter().map(|figure| figure.measure)).into_iter().map(row).collect();

@@ -77,9 +77,10 @@ impl Report {
                 [] => String::new(),
             };
             let missed: Vec<String> = missed.chunk_by(|a, b| a.0.measure == b.0.measure).map(of_measure).collect();
-            match missed.is_empty() {
-                true => format!("{all_met}: all {} figures are within their limits.", limited.count()),
-                false => format!("{some_missed}: {}.", missed.join("; ")),
+            if missed.is_empty() {
+                format!("{all_met}: all {} figures are within their limits.", limited.count())
+            } else {
+                format!("{some_missed}: {}.", missed.join("; "))
             }
         };
         [judge("The hypothesis holds", "The hypothesis fails", 0), judge("The goals are met", "Goals are missed", 1)]

@@ -45,9 +45,10 @@ impl Outcome {
     pub fn of_error(words: &str) -> Self {
         let code = words.split(' ').next().unwrap_or_default();
         let is_refusal = matches!(code, "CLUSTERDOWN" | "MOVED" | "TRYAGAIN" | "LOADING" | "MASTERDOWN");
-        match is_refusal && !words.contains("carried out") {
-            true => Self::Refused(words.to_owned()),
-            false => Self::Unknown(words.to_owned()),
+        if is_refusal && !words.contains("carried out") {
+            Self::Refused(words.to_owned())
+        } else {
+            Self::Unknown(words.to_owned())
         }
     }
 }

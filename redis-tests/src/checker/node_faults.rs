@@ -158,12 +158,11 @@ impl<'t> NodeFaults<'t> {
     }
 
     fn join_or_leave(&mut self) {
-        match self.has_extra_node() {
-            true => self.remove(EXTRA_NODE),
-            false => {
-                self.add(EXTRA_NODE);
-                self.settle();
-            }
+        if self.has_extra_node() {
+            self.remove(EXTRA_NODE);
+        } else {
+            self.add(EXTRA_NODE);
+            self.settle();
         }
     }
 
@@ -184,9 +183,10 @@ impl<'t> NodeFaults<'t> {
 
     /// Starts a node. Its slots may still move when this returns.
     fn add(&mut self, node: usize) {
-        match node < self.cluster.nodes.len() {
-            true => self.cluster.nodes[node].restart(),
-            false => drop(self.cluster.add()),
+        if node < self.cluster.nodes.len() {
+            self.cluster.nodes[node].restart();
+        } else {
+            self.cluster.add();
         }
         self.disable_guard();
     }

@@ -77,9 +77,10 @@ pub fn check(check: &TransactionCheck) -> TransactionReport {
 fn options(check: &TransactionCheck) -> ClusterOptions {
     let placement = if check.is_together { "together" } else { "spread" };
     let mut options = ClusterOptions::with(&format!("--min-acks 2 --placement {placement}"));
-    match check.faults.contains(&Fault::Partition) {
-        true => options.network = NetworkKind::Namespaces,
-        false => options.has_link_proxies = true,
+    if check.faults.contains(&Fault::Partition) {
+        options.network = NetworkKind::Namespaces;
+    } else {
+        options.has_link_proxies = true;
     }
     options
 }

@@ -142,9 +142,12 @@ impl Client {
         let digits = format!("{number:0DIGITS$}");
         let padding = ".".repeat(self.random.random_range(0..=self.options.largest));
         let is_whole = self.random.random_bool(0.5);
-        let command = |key: &String| match is_whole {
-            true => request(&["SET", key, &format!("{digits}{padding}")]),
-            false => request(&["SETRANGE", key, "0", &digits]),
+        let command = |key: &String| {
+            if is_whole {
+                request(&["SET", key, &format!("{digits}{padding}")])
+            } else {
+                request(&["SETRANGE", key, "0", &digits])
+            }
         };
         keys.iter().map(command).collect()
     }

@@ -174,9 +174,10 @@ impl WaitingClients {
 }
 
 fn has_element(client: &mut Connection, key: &str, element: u64) -> bool {
-    let reply = match key.ends_with(KEYS[2]) {
-        true => client.command(&format!("ZSCORE {key} {element}")),
-        false => client.command(&format!("LPOS {key} {element}")),
+    let reply = if key.ends_with(KEYS[2]) {
+        client.command(&format!("ZSCORE {key} {element}"))
+    } else {
+        client.command(&format!("LPOS {key} {element}"))
     };
     !reply.is_nil()
 }
@@ -206,9 +207,10 @@ impl Client {
     }
 
     fn request(&mut self) -> Vec<String> {
-        let limit = match self.is_hurried {
-            true => format!("0.{:03}", self.random.random_range(1..=HURRIED_MILLIS)),
-            false => "0".to_owned(),
+        let limit = if self.is_hurried {
+            format!("0.{:03}", self.random.random_range(1..=HURRIED_MILLIS))
+        } else {
+            "0".to_owned()
         };
         let [one, other, sorted] = KEYS.map(|name| key(self.group, name));
         let moved = key(self.group, "moved");
@@ -246,11 +248,11 @@ impl Client {
     }
 
     fn note_error(&mut self, words: &str) {
-        match words.starts_with("UNBLOCKED") {
+        if words.starts_with("UNBLOCKED") {
             // The node shuts down.
-            true => self.connection.disconnect(),
-            false if matches!(Outcome::of_error(words), Outcome::Refused(_)) => {}
-            false => self.note_unsure(words),
+            self.connection.disconnect();
+        } else if !matches!(Outcome::of_error(words), Outcome::Refused(_)) {
+            self.note_unsure(words);
         }
     }
 

@@ -81,10 +81,12 @@ impl<'w> Writer<'w> {
             conditions.push(self.constant_filter(&alias));
         }
         let [id, a, b, s, v] = [(); 5].map(|()| self.one_of(&aliases));
-        let v = match self.chance(0.15) {
-            true => format!("(SELECT sum(z.v + 1)::int {})", self.correlated(depth, &v)),
-            false if self.chance(0.1) => format!("{1}.f({v}.{0})", self.column(), self.schema),
-            false => format!("{v}.v"),
+        let v = if self.chance(0.15) {
+            format!("(SELECT sum(z.v + 1)::int {})", self.correlated(depth, &v))
+        } else if self.chance(0.1) {
+            format!("{1}.f({v}.{0})", self.column(), self.schema)
+        } else {
+            format!("{v}.v")
         };
         format!("SELECT {id}.id, {a}.a, {b}.b, {s}.s, {v} AS v FROM {from} WHERE {}", conditions.join(" AND "))
     }
@@ -114,9 +116,10 @@ impl<'w> Writer<'w> {
 
     fn relation(&mut self, depth: usize) -> String {
         if depth == 0 || self.chance(0.7) {
-            return match self.views > 0 && self.chance(0.12) {
-                true => format!("{}.v{}", self.schema, self.random.random_range(0..self.views)),
-                false => self.table(),
+            return if self.views > 0 && self.chance(0.12) {
+                format!("{}.v{}", self.schema, self.random.random_range(0..self.views))
+            } else {
+                self.table()
             };
         }
         let (rows, name, column) = (self.select(depth - 1), self.alias(), self.column());

@@ -13,7 +13,7 @@ fn cluster_with_keys(args: &str) -> Cluster {
     cluster
 }
 
-/// The number of members, whatever their status.
+/// The number of members in the node's metrics. It includes members that are down, lost or leaving.
 fn members(node: &NodeProcess) -> usize {
     let page = node.page("/metrics");
     let counts = page.lines().filter(|line| line.starts_with("forebay_cluster_members{"));

@@ -77,9 +77,10 @@ fn the_open_port_forwards_and_the_cluster_port_redirects() {
         let slot = cluster.nodes[0].slot_of(&key);
         let owner = &view.hosts(slot)[0];
         assert_eq!(open.command(&format!("SET {key} x")), Reply::ok());
-        let expected = match *owner == cluster.nodes[0].host().to_string() {
-            true => Reply::bulk("x"),
-            false => Reply::Error(format!("MOVED {slot} {owner}:{}", cluster.nodes[0].direct().port()).into_bytes()),
+        let expected = if *owner == cluster.nodes[0].host().to_string() {
+            Reply::bulk("x")
+        } else {
+            Reply::Error(format!("MOVED {slot} {owner}:{}", cluster.nodes[0].direct().port()).into_bytes())
         };
         // For a second after a slot has moved, its former owner forwards.
         let mut reply = Reply::Null;
