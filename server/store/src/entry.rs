@@ -436,9 +436,10 @@ impl Entry {
     /// The offset and length of the key.
     #[inline]
     fn key_place(&self, head: Head) -> (usize, usize) {
-        match head.has(LONG_KEY) {
-            false => (HEADER, head.short_key_len()),
-            true => (HEADER + LONG_LENGTH, self.u32_at(HEADER) as usize),
+        if head.has(LONG_KEY) {
+            (HEADER + LONG_LENGTH, self.u32_at(HEADER) as usize)
+        } else {
+            (HEADER, head.short_key_len())
         }
     }
 

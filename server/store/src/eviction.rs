@@ -54,12 +54,19 @@ pub(crate) use trial::Trial;
 /// the settings. The functions must accept metadata that another algorithm has written, because the
 /// policy may change at any time. The scores of such entries may be wrong, but no function may
 /// panic.
+///
+/// By default, the metadata is the time of the last use.
 trait Algorithm {
     /// The metadata of a new entry.
-    fn admitted(context: &AccessContext<'_>) -> u32;
+    fn admitted(context: &AccessContext<'_>) -> u32 {
+        ticks(context.now)
+    }
 
     /// The metadata after one more use.
-    fn touched(access: u32, context: &AccessContext<'_>) -> u32;
+    #[inline]
+    fn touched(_access: u32, context: &AccessContext<'_>) -> u32 {
+        ticks(context.now)
+    }
 
     /// The score of an entry. Of the compared entries, the one with the lowest score is evicted.
     /// The score must not rise while the entry is unused. So a higher score than before shows that
@@ -67,7 +74,9 @@ trait Algorithm {
     fn score(access: u32, deadline: Option<UnixMillis>, context: &AccessContext<'_>) -> u64;
 
     /// Whole seconds since the last use. `None` if the metadata does not contain this time.
-    fn idle_seconds(access: u32, now: UnixMillis) -> Option<u64>;
+    fn idle_seconds(access: u32, now: UnixMillis) -> Option<u64> {
+        Some(seconds_since(access, now))
+    }
 
     /// The number of uses that the shard remembers after it has evicted the entry, at most
     /// [`ghosts::MOST`]. With 0, the shard remembers nothing.

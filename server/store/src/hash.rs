@@ -5,6 +5,8 @@ mod deadlines;
 mod fields;
 mod large;
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use crate::UnixMillis;
 use crate::collection::{CollectionView, CompactForm, Edit, FormMut, LargeCollection};
 use crate::compact::{Buffer, MAX_ITEMS};
@@ -222,9 +224,9 @@ impl<'e, 'c> HashMut<'e, 'c> {
     pub fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
         self.edit.note_change();
         let settings = self.edit.settings();
-        let longest = settings.hash_max_compact_value();
+        let longest = settings.hash_max_compact_value.load(Relaxed);
         if field.len() <= longest && value.len() <= longest {
-            let most = settings.hash_max_compact_entries().min(MAX_ITEMS / 2);
+            let most = settings.hash_max_compact_entries.load(Relaxed).min(MAX_ITEMS / 2);
             let inserted = match self.edit.form() {
                 FormMut::Compact(mut buffer) => insert_compact(&mut buffer, field, value, most),
                 FormMut::Large(_) => None,

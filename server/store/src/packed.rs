@@ -239,9 +239,10 @@ mod tests {
             let mut items = Packed::between(&bytes, Boundary::around(&bytes, model.len(), range.clone()));
             let mut expected = model[range].iter().map(Vec::as_slice);
             for from_front in ends {
-                let (found, wanted) = match from_front {
-                    true => (items.next(), expected.next()),
-                    false => (items.next_back(), expected.next_back()),
+                let (found, wanted) = if from_front {
+                    (items.next(), expected.next())
+                } else {
+                    (items.next_back(), expected.next_back())
                 };
                 prop_assert_eq!(found, wanted);
             }

@@ -3,6 +3,7 @@
 mod integers;
 
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::collection::{CollectionView, CompactForm, Edit, FormMut, LargeCollection};
 use crate::compact::{self, Buffer, EMPTY, Items, items, splice_items};
@@ -216,7 +217,7 @@ impl<'e, 'c> SetMut<'e, 'c> {
         };
         let FormMut::Compact(mut buffer) = self.edit.form() else { unreachable!("the set has only integers") };
         let is_new = integers::insert(&mut buffer, number);
-        if self.as_ref().len() > self.edit.settings().set_max_integers() {
+        if self.as_ref().len() > self.edit.settings().set_max_integers.load(Relaxed) {
             self.become_table();
         }
         is_new
@@ -244,8 +245,8 @@ impl<'e, 'c> SetMut<'e, 'c> {
     /// True if a compact set of `len` members may get one more.
     fn has_room(&self, len: usize, member: &[u8]) -> bool {
         let settings = self.edit.settings();
-        len < settings.set_max_compact_entries().min(compact::MAX_ITEMS)
-            && member.len() <= settings.set_max_compact_value()
+        len < settings.set_max_compact_entries.load(Relaxed).min(compact::MAX_ITEMS)
+            && member.len() <= settings.set_max_compact_value.load(Relaxed)
     }
 
     /// Changes a set of integers to another form, because it will get `member`, which is no

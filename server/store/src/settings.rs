@@ -13,16 +13,26 @@ use crate::string::SHORT_MAX;
 /// values stay as they are until they are written again.
 #[derive(Debug)]
 pub struct StoreSettings {
-    hash_max_compact_entries: AtomicUsize,
-    hash_max_compact_value: AtomicUsize,
+    /// The most fields that a hash may have in the compact encoding (`listpack`).
+    pub hash_max_compact_entries: AtomicUsize,
+    /// The longest field or value, in bytes, that a hash may have in the compact encoding
+    /// (`listpack`).
+    pub hash_max_compact_value: AtomicUsize,
     list_max_compact_size: AtomicI32,
-    stream_block_bytes: AtomicUsize,
-    stream_block_entries: AtomicUsize,
-    set_max_integers: AtomicUsize,
-    set_max_compact_entries: AtomicUsize,
-    set_max_compact_value: AtomicUsize,
-    sorted_set_max_compact_entries: AtomicUsize,
-    sorted_set_max_compact_value: AtomicUsize,
+    /// See [`BlockLimits::bytes`].
+    pub stream_block_bytes: AtomicUsize,
+    /// See [`BlockLimits::entries`].
+    pub stream_block_entries: AtomicUsize,
+    /// The most members that a set of integers may have in the encoding `intset`.
+    pub set_max_integers: AtomicUsize,
+    /// The most members that another set may have in the encoding `listpack`.
+    pub set_max_compact_entries: AtomicUsize,
+    /// The longest member, in bytes, that a set may have in the encoding `listpack`.
+    pub set_max_compact_value: AtomicUsize,
+    /// The most members that a sorted set may have in the encoding `listpack`.
+    pub sorted_set_max_compact_entries: AtomicUsize,
+    /// The longest member, in bytes, that a sorted set may have in the encoding `listpack`.
+    pub sorted_set_max_compact_value: AtomicUsize,
     compress_over: AtomicUsize,
     compressed_keys: OnceLock<KeyFilter>,
     policy: AtomicU8,
@@ -66,29 +76,6 @@ impl Default for StoreSettings {
 }
 
 impl StoreSettings {
-    /// The most fields that a hash may have in the compact encoding (`listpack`).
-    #[inline]
-    pub fn hash_max_compact_entries(&self) -> usize {
-        self.hash_max_compact_entries.load(Relaxed)
-    }
-
-    /// Sets [`Self::hash_max_compact_entries`].
-    pub fn set_hash_max_compact_entries(&self, entries: usize) {
-        self.hash_max_compact_entries.store(entries, Relaxed);
-    }
-
-    /// The longest field or value, in bytes, that a hash may have in the compact encoding
-    /// (`listpack`).
-    #[inline]
-    pub fn hash_max_compact_value(&self) -> usize {
-        self.hash_max_compact_value.load(Relaxed)
-    }
-
-    /// Sets [`Self::hash_max_compact_value`].
-    pub fn set_hash_max_compact_value(&self, bytes: usize) {
-        self.hash_max_compact_value.store(bytes, Relaxed);
-    }
-
     /// As `list-max-listpack-size` of Redis: the most elements of a list with the encoding
     /// `listpack`, and of each chunk of a longer list. A negative number stands for a size in
     /// bytes:
@@ -106,71 +93,6 @@ impl StoreSettings {
     /// The size of a stream's blocks.
     pub fn stream_blocks(&self) -> BlockLimits {
         BlockLimits { bytes: self.stream_block_bytes.load(Relaxed), entries: self.stream_block_entries.load(Relaxed) }
-    }
-
-    /// Sets [`BlockLimits::bytes`].
-    pub fn set_stream_block_bytes(&self, bytes: usize) {
-        self.stream_block_bytes.store(bytes, Relaxed);
-    }
-
-    /// Sets [`BlockLimits::entries`].
-    pub fn set_stream_block_entries(&self, entries: usize) {
-        self.stream_block_entries.store(entries, Relaxed);
-    }
-
-    /// The most members that a set of integers may have in the encoding `intset`.
-    #[inline]
-    pub fn set_max_integers(&self) -> usize {
-        self.set_max_integers.load(Relaxed)
-    }
-
-    /// Sets [`Self::set_max_integers`].
-    pub fn set_set_max_integers(&self, members: usize) {
-        self.set_max_integers.store(members, Relaxed);
-    }
-
-    /// The most members that another set may have in the encoding `listpack`.
-    #[inline]
-    pub fn set_max_compact_entries(&self) -> usize {
-        self.set_max_compact_entries.load(Relaxed)
-    }
-
-    /// Sets [`Self::set_max_compact_entries`].
-    pub fn set_set_max_compact_entries(&self, members: usize) {
-        self.set_max_compact_entries.store(members, Relaxed);
-    }
-
-    /// The longest member, in bytes, that a set may have in the encoding `listpack`.
-    #[inline]
-    pub fn set_max_compact_value(&self) -> usize {
-        self.set_max_compact_value.load(Relaxed)
-    }
-
-    /// Sets [`Self::set_max_compact_value`].
-    pub fn set_set_max_compact_value(&self, bytes: usize) {
-        self.set_max_compact_value.store(bytes, Relaxed);
-    }
-
-    /// The most members that a sorted set may have in the encoding `listpack`.
-    #[inline]
-    pub fn sorted_set_max_compact_entries(&self) -> usize {
-        self.sorted_set_max_compact_entries.load(Relaxed)
-    }
-
-    /// Sets [`Self::sorted_set_max_compact_entries`].
-    pub fn set_sorted_set_max_compact_entries(&self, members: usize) {
-        self.sorted_set_max_compact_entries.store(members, Relaxed);
-    }
-
-    /// The longest member, in bytes, that a sorted set may have in the encoding `listpack`.
-    #[inline]
-    pub fn sorted_set_max_compact_value(&self) -> usize {
-        self.sorted_set_max_compact_value.load(Relaxed)
-    }
-
-    /// Sets [`Self::sorted_set_max_compact_value`].
-    pub fn set_sorted_set_max_compact_value(&self, bytes: usize) {
-        self.sorted_set_max_compact_value.store(bytes, Relaxed);
     }
 
     /// A string longer than this many bytes is compressed when it is set or loaded, if that saves

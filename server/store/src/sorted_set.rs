@@ -7,6 +7,7 @@ mod ranking;
 
 use std::cmp::Ordering;
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::collection::{CollectionView, CompactForm, Edit, FormMut, LargeCollection};
 use crate::compact::MAX_ITEMS;
@@ -253,8 +254,8 @@ impl<'e, 'c> SortedSetMut<'e, 'c> {
     /// True if a small set can take one more member, which has this name.
     fn has_room(&self, member: &[u8]) -> bool {
         let settings = self.edit.settings();
-        self.as_ref().len() < settings.sorted_set_max_compact_entries().min(MAX_ITEMS)
-            && member.len() <= settings.sorted_set_max_compact_value()
+        self.as_ref().len() < settings.sorted_set_max_compact_entries.load(Relaxed).min(MAX_ITEMS)
+            && member.len() <= settings.sorted_set_max_compact_value.load(Relaxed)
     }
 
     fn become_ranked(&mut self) {

@@ -100,16 +100,6 @@ impl Store {
         by_chance.or_else(|| self.first_key_from(db, now, random()))
     }
 
-    /// Visits up to `limit` keys of a slot.
-    pub fn keys_in_slot(&self, db: u16, slot: u16, limit: usize, now: UnixMillis, visit: &mut dyn FnMut(&[u8])) {
-        let shard = self.cells()[self.placement().shard(slot)].lock();
-        let Some(database) = shard.database(db) else {
-            return;
-        };
-        let entries = database.table(self.placement().index(slot)).iter();
-        entries.filter(|entry| is_visible(entry, now)).take(limit).for_each(|entry| visit(entry.key()));
-    }
-
     /// The number of keys in a slot. Expired keys that have not been removed yet are included.
     pub fn count_in_slot(&self, db: u16, slot: u16) -> usize {
         let shard = self.cells()[self.placement().shard(slot)].lock();

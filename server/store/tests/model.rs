@@ -1,6 +1,7 @@
 //! Runs random operations on the whole store and on a simple model, and compares the results.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_store::{
     AddError, Expiry, ExpiryShare, Fence, Fill, FillOutcome, FillValue, Garbage, Key, Presence, ReadOptions, Store,
@@ -191,7 +192,7 @@ impl Harness {
     fn new() -> Self {
         let store = Store::new(StoreConfig { databases: DATABASES, ..StoreConfig::default() });
         // Low limits, so that many hashes are stored as tables, and many strings are compressed.
-        store.settings().set_hash_max_compact_entries(4);
+        store.settings().hash_max_compact_entries.store(4, Relaxed);
         store.settings().set_compress_over(Some(2_000));
         Harness { store, model: Model::default(), now: START }
     }

@@ -1,5 +1,5 @@
 //! First in, first out: an entry's access metadata is the time of its first write. Uses do not
-//! change it.
+//! change it, so the idle time is the entry's age.
 
 use super::lru::Lru;
 use super::{AccessContext, Algorithm};
@@ -8,10 +8,6 @@ use crate::UnixMillis;
 pub(super) struct Fifo;
 
 impl Algorithm for Fifo {
-    fn admitted(context: &AccessContext<'_>) -> u32 {
-        Lru::admitted(context)
-    }
-
     #[inline]
     fn touched(access: u32, _context: &AccessContext<'_>) -> u32 {
         access
@@ -19,10 +15,5 @@ impl Algorithm for Fifo {
 
     fn score(access: u32, deadline: Option<UnixMillis>, context: &AccessContext<'_>) -> u64 {
         Lru::score(access, deadline, context)
-    }
-
-    /// Returns the age, because the last use is not recorded.
-    fn idle_seconds(access: u32, now: UnixMillis) -> Option<u64> {
-        Lru::idle_seconds(access, now)
     }
 }

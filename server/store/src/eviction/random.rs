@@ -1,29 +1,15 @@
 //! Random: all entries have the same score. The last use is still recorded, for `OBJECT IDLETIME`.
 
-use super::lru::Lru;
 use super::{AccessContext, Algorithm};
 use crate::UnixMillis;
 
 pub(super) struct Arbitrary;
 
 impl Algorithm for Arbitrary {
-    fn admitted(context: &AccessContext<'_>) -> u32 {
-        Lru::admitted(context)
-    }
-
-    #[inline]
-    fn touched(access: u32, context: &AccessContext<'_>) -> u32 {
-        Lru::touched(access, context)
-    }
-
     /// All scores are equal, so entries are evicted in the order in which the clock hand
     /// ([`hand`](super::hand)) passes them. This order follows the hashes of the keys, so it is as
     /// good as random.
     fn score(_access: u32, _deadline: Option<UnixMillis>, _context: &AccessContext<'_>) -> u64 {
         0
-    }
-
-    fn idle_seconds(access: u32, now: UnixMillis) -> Option<u64> {
-        Lru::idle_seconds(access, now)
     }
 }

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 
 use proptest::prelude::*;
 
@@ -50,8 +51,8 @@ fn view(stored: &TestCollection) -> HashRef<'_> {
 /// A hash with these limits for its compact form.
 fn empty(entries: usize, value: usize) -> TestCollection {
     let settings = StoreSettings::default();
-    settings.set_hash_max_compact_entries(entries);
-    settings.set_hash_max_compact_value(value);
+    settings.hash_max_compact_entries.store(entries, Relaxed);
+    settings.hash_max_compact_value.store(value, Relaxed);
     TestCollection::new(CompactForm::Hash, settings)
 }
 

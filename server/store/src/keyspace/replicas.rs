@@ -90,9 +90,12 @@ impl Keyspace<'_> {
             return self.shard_mut(key).insert(key, Entry::new(key.bytes(), meta, value));
         };
         let mut replaced = None;
-        self.shard_mut(key).change(key, place, |entry| match entry.is_large() {
-            true => replaced = Some(std::mem::replace(entry, Entry::new(key.bytes(), meta, value))),
-            false => entry.overwrite(meta, value),
+        self.shard_mut(key).change(key, place, |entry| {
+            if entry.is_large() {
+                replaced = Some(std::mem::replace(entry, Entry::new(key.bytes(), meta, value)));
+            } else {
+                entry.overwrite(meta, value);
+            }
         });
         replaced.into_iter().for_each(|entry| self.garbage.add(entry));
     }

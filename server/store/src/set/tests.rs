@@ -1,4 +1,5 @@
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 
 use proptest::prelude::*;
 
@@ -23,9 +24,9 @@ fn view(stored: &TestCollection) -> SetRef<'_> {
 
 fn empty(integers: usize, entries: usize, value: usize) -> TestCollection {
     let settings = StoreSettings::default();
-    settings.set_set_max_integers(integers);
-    settings.set_set_max_compact_entries(entries);
-    settings.set_set_max_compact_value(value);
+    settings.set_max_integers.store(integers, Relaxed);
+    settings.set_max_compact_entries.store(entries, Relaxed);
+    settings.set_max_compact_value.store(value, Relaxed);
     TestCollection::new(CompactForm::IntegerSet, settings)
 }
 
@@ -59,9 +60,8 @@ fn agrees_with_a_model(mut set: TestCollection, first: Vec<(Vec<u8>, bool)>, the
             set = set.store();
         }
         let changed = if adds { model.insert(member.clone()) } else { model.remove(&member) };
-        let change = |edit: &mut Edit<'_>| match adds {
-            true => SetMut::new(edit).insert(&member),
-            false => SetMut::new(edit).remove(&member),
+        let change = |edit: &mut Edit<'_>| {
+            if adds { SetMut::new(edit).insert(&member) } else { SetMut::new(edit).remove(&member) }
         };
         assert_eq!(set.edit(change), (changed, changed), "{member:?}");
         check(view(&set), &model);

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -35,8 +36,8 @@ fn view(stored: &TestCollection) -> SortedSetRef<'_> {
 
 fn empty(entries: usize, value: usize) -> TestCollection {
     let settings = StoreSettings::default();
-    settings.set_sorted_set_max_compact_entries(entries);
-    settings.set_sorted_set_max_compact_value(value);
+    settings.sorted_set_max_compact_entries.store(entries, Relaxed);
+    settings.sorted_set_max_compact_value.store(value, Relaxed);
     TestCollection::new(CompactForm::SortedSet, settings)
 }
 

@@ -112,16 +112,11 @@ fn every_key_can_be_the_random_key() {
 }
 
 #[test]
-fn a_slot_can_be_listed_and_counted() {
+fn a_slot_can_be_counted() {
     let store = Store::new(StoreConfig::default());
     (0..30).for_each(|n| set(&store, n, 9, Expiry::None));
     (30..60).for_each(|n| set(&store, n, 9 + 64, Expiry::None));
     assert_eq!(store.count_in_slot(0, 9), 30);
     assert_eq!(store.count_in_slot(1, 9), 0);
     assert_eq!((store.entries_in_slot(0, 9), store.entries_in_slot(0, 10), store.entries_in_slot(1, 9)), (30, 0, 0));
-    let mut names = BTreeSet::new();
-    store.keys_in_slot(0, 9, 20, NOW, &mut |name| {
-        assert!(number(name) < 30 && names.insert(name.to_vec()));
-    });
-    assert_eq!(names.len(), 20);
 }

@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 
+use forebay_store::StoreSettings;
+
 use super::kind::{Kind, Refusal, Value};
 use crate::command::session::EntryPort;
 use crate::core::settings::Settings;
@@ -40,6 +42,8 @@ pub(super) enum Effect {
     Integer(fn(&Settings) -> &AtomicI64),
     Unsigned(fn(&Settings) -> &AtomicU64),
     Size(fn(&Settings) -> &AtomicUsize),
+    /// A limit in the settings of the store.
+    StoreSize(fn(&StoreSettings) -> &AtomicUsize),
     /// A value that is read and changed by these functions.
     Custom {
         read: fn(&Node) -> String,
@@ -101,6 +105,7 @@ impl Parameter {
             Effect::Integer(cell) => cell(settings).load(Relaxed).to_string(),
             Effect::Unsigned(cell) => cell(settings).load(Relaxed).to_string(),
             Effect::Size(cell) => cell(settings).load(Relaxed).to_string(),
+            Effect::StoreSize(cell) => cell(node.store.settings()).load(Relaxed).to_string(),
             Effect::Custom { read, .. } | Effect::Fact { read, .. } => read(node),
             Effect::EventClasses => node.pubsub.channels.classes().to_string(),
             Effect::Always { value, .. } => value.to_owned(),
@@ -121,6 +126,7 @@ impl Parameter {
             Effect::Integer(cell) => cell(settings).store(value.signed(), Relaxed),
             Effect::Unsigned(cell) => cell(settings).store(value.unsigned(), Relaxed),
             Effect::Size(cell) => cell(settings).store(value.size(), Relaxed),
+            Effect::StoreSize(cell) => cell(node.store.settings()).store(value.size(), Relaxed),
             Effect::EventClasses => {}
             Effect::Custom { write, .. } => write(node, value),
             Effect::Fact { reason, .. } | Effect::Always { reason, .. } | Effect::OfPort { reason, .. } => {
