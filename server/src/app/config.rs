@@ -327,9 +327,10 @@ pub fn is_setting(key: &str) -> bool {
 impl ListenerConfig {
     fn read(reader: &mut SettingsReader<'_>) -> ListenerConfig {
         ListenerConfig {
-            bind: match reader.command_line.task.is_command() {
-                true => IpAddr::V4(Ipv4Addr::LOCALHOST).into(),
-                false => Bind::read(reader),
+            bind: if reader.command_line.task.is_command() {
+                IpAddr::V4(Ipv4Addr::LOCALHOST).into()
+            } else {
+                Bind::read(reader)
             },
             port: reader.port("port"),
             direct_port: reader.port_or_off("direct-port"),

@@ -82,9 +82,10 @@ pub async fn hand_over(node: Node, membership: Arc<Membership>) -> Infallible {
         }
         quiet_pace.note(&quiet, Instant::now());
         busy_pace.note(&busy, Instant::now());
-        match are_ready && quiet.is_complete() && busy.is_complete() {
-            true => drop(states.changed().await),
-            false => tokio::time::sleep(RETRY_PAUSE).await,
+        if are_ready && quiet.is_complete() && busy.is_complete() {
+            drop(states.changed().await);
+        } else {
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }

@@ -95,9 +95,10 @@ pub(super) fn read_secrets(reader: &mut SettingsReader<'_>) -> Option<ClusterSec
 /// Errors never quote the secret.
 fn secret(text: &str) -> Result<String, BadValue> {
     let problem = || format!("it has fewer than {SHORTEST_SECRET} characters");
-    match text.chars().count() >= SHORTEST_SECRET {
-        true => Ok(text.to_owned()),
-        false => Err(BadValue::new(problem(), "use a random text, such as the output of `openssl rand -hex 32`")),
+    if text.chars().count() >= SHORTEST_SECRET {
+        Ok(text.to_owned())
+    } else {
+        Err(BadValue::new(problem(), "use a random text, such as the output of `openssl rand -hex 32`"))
     }
 }
 
@@ -179,13 +180,13 @@ impl Config {
         };
         let stranger = if is_local { "any process of this machine" } else { "any machine" };
         let (bind, peer, raft) = (self.listeners.bind.main(), member.peer_port, member.raft_port);
-        let problem = match self.insecure {
-            true => "the ports for nodes demand no proof, so only the network that --insecure trusts protects them"
-                .to_owned(),
-            false => format!(
+        let problem = if self.insecure {
+            "the ports for nodes demand no proof, so only the network that --insecure trusts protects them".to_owned()
+        } else {
+            format!(
                 "{stranger} that can connect to {bind} at port {peer} (nodes) or {raft} (Raft) can read and write every key \
                  without a password, take over the cluster, and run SQL as its database role"
-            ),
+            )
         };
         Some(Diagnostic::unplaced("--cluster-secret", problem, hint))
     }

@@ -380,18 +380,19 @@ fn frontend_arguments() -> Vec<Arg> {
 /// and the file.
 fn argument(setting: &'static Setting) -> Arg {
     let argument = Arg::new(setting.name).long(setting.name).help(help(setting)).help_heading(setting.topic.heading());
-    match setting.is_switch() {
-        true => argument
+    if setting.is_switch() {
+        argument
             .num_args(0..=1)
             .require_equals(true)
             .value_name("BOOL")
             .hide_possible_values(true)
-            .default_missing_value("true"),
-        false => argument
+            .default_missing_value("true")
+    } else {
+        argument
             .value_name(setting.value)
             .value_hint(value_hint(setting))
             .allow_negative_numbers(true)
-            .action(if setting.repeats { ArgAction::Append } else { ArgAction::Set }),
+            .action(if setting.repeats { ArgAction::Append } else { ArgAction::Set })
     }
 }
 

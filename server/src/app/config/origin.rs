@@ -113,9 +113,10 @@ pub(super) fn read_tables(reader: &mut SettingsReader<'_>, has_origin: bool) -> 
     // Joined again, because the environment's value was split at blanks, and a quoted name can
     // contain blanks.
     let names = reader.all("tables", parse::text);
-    let tables = match names.is_empty() {
-        true => is_suggestion.then(TableSelection::all),
-        false => parse::tables(&names.join(" ")).map_err(|bad_value| reader.refuse("tables", bad_value)).ok(),
+    let tables = if names.is_empty() {
+        is_suggestion.then(TableSelection::all)
+    } else {
+        parse::tables(&names.join(" ")).map_err(|bad_value| reader.refuse("tables", bad_value)).ok()
     };
     if !has_origin && tables.is_some() && reader.diagnostics.is_empty() {
         reader.refuse("origin", BadValue::new("no database is given for the tables", "give --origin postgres://…"));

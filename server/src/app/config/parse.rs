@@ -39,9 +39,10 @@ pub(super) fn size_above_zero(text: &str) -> Result<u64, BadValue> {
 
 pub(super) fn feed_name(text: &str) -> Result<String, BadValue> {
     let hint = "write at most 40 lower case letters, digits and `_`, without a digit at the start";
-    match is_feed_name(text) {
-        true => Ok(text.to_owned()),
-        false => Err(BadValue::new(format!("`{text}` cannot be the name of a change feed"), hint)),
+    if is_feed_name(text) {
+        Ok(text.to_owned())
+    } else {
+        Err(BadValue::new(format!("`{text}` cannot be the name of a change feed"), hint))
     }
 }
 
@@ -50,12 +51,10 @@ pub(super) fn brokers(text: &str) -> Result<Vec<String>, BadValue> {
     let broker = |text: &str| {
         let text = text.trim();
         let (host, port) = text.rsplit_once(':').unwrap_or((text, ""));
-        match !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0) {
-            true => Ok(text.to_owned()),
-            false => Err(BadValue::new(
-                format!("`{text}` is not a broker's address"),
-                "write HOST:PORT, such as kafka-1:9092",
-            )),
+        if !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0) {
+            Ok(text.to_owned())
+        } else {
+            Err(BadValue::new(format!("`{text}` is not a broker's address"), "write HOST:PORT, such as kafka-1:9092"))
         }
     };
     text.split(',').map(broker).collect()
@@ -65,12 +64,13 @@ pub(super) fn brokers(text: &str) -> Result<Vec<String>, BadValue> {
 pub(super) fn topic(text: &str) -> Result<String, BadValue> {
     let is_sign = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     let fits = (1..=249).contains(&text.len()) && text.bytes().all(is_sign) && text != "." && text != "..";
-    match fits {
-        true => Ok(text.to_owned()),
-        false => Err(BadValue::new(
+    if fits {
+        Ok(text.to_owned())
+    } else {
+        Err(BadValue::new(
             format!("`{text}` cannot be the name of a topic"),
             "write at most 249 letters, digits, `.`, `_` and `-`",
-        )),
+        ))
     }
 }
 
@@ -95,9 +95,10 @@ pub(super) fn mechanism(text: &str) -> Result<Option<SaslMechanism>, BadValue> {
 }
 
 pub(super) fn path(text: &str) -> Result<PathBuf, BadValue> {
-    match text.is_empty() {
-        true => Err(BadValue::new("it is empty", "write the path of a file")),
-        false => Ok(PathBuf::from(text)),
+    if text.is_empty() {
+        Err(BadValue::new("it is empty", "write the path of a file"))
+    } else {
+        Ok(PathBuf::from(text))
     }
 }
 
@@ -107,11 +108,12 @@ pub(super) fn path_or_none(text: &str) -> Result<Option<PathBuf>, BadValue> {
 
 pub(super) fn port(text: &str) -> Result<u16, BadValue> {
     text.parse().map_err(|_| {
-        let hint = match text.starts_with("tcp://") {
-            // https://kubernetes.io/docs/tutorials/services/connect-applications-service/#environment-variables
-            true => "Kubernetes sets this variable for a service named forebay: set enableServiceLinks: false in the pod, or pass the flag",
-            false => "write a number from 0 to 65535; 0 takes a free port",
-        };
+        let hint = if text.starts_with("tcp://") {
+// https://kubernetes.io/docs/tutorials/services/connect-applications-service/#environment-variables
+"Kubernetes sets this variable for a service named forebay: set enableServiceLinks: false in the pod, or pass the flag"
+} else {
+"write a number from 0 to 65535; 0 takes a free port"
+};
         BadValue::new(format!("`{text}` is not a port"), hint)
     })
 }
@@ -209,12 +211,13 @@ pub(super) fn origin_url(text: &str) -> Result<String, BadValue> {
             "percent-encode it: write %23 for `#`, %3F for `?`, %2F for `/`, %40 for `@` and %25 for `%`",
         ));
     }
-    match is_postgres || text.starts_with("sqlite:") {
-        true => Ok(text.to_owned()),
-        false => Err(BadValue::new(
+    if is_postgres || text.starts_with("sqlite:") {
+        Ok(text.to_owned())
+    } else {
+        Err(BadValue::new(
             "it is not the URL of a database that Forebay can read",
             "write postgres://user:password@host:5432/database or sqlite://FILE",
-        )),
+        ))
     }
 }
 

@@ -156,10 +156,8 @@ impl SettingsReader<'_> {
             return (flags, sources);
         }
         if let Some(text) = variable(self.environment, setting) {
-            let texts: Vec<String> = match setting.repeats {
-                true => text.split_whitespace().map(str::to_owned).collect(),
-                false => vec![text],
-            };
+            let texts: Vec<String> =
+                if setting.repeats { text.split_whitespace().map(str::to_owned).collect() } else { vec![text] };
             let sources = vec![Source::Environment; texts.len()];
             return (texts, sources);
         }

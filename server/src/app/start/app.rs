@@ -141,7 +141,7 @@ impl App {
             forebay_store::on_long_wait(stall::serve_others);
             node.pubsub.channels.expect_listeners(std::time::Instant::now());
             let mut app =
-                App::open(node, listeners, (config.listeners.bind.main(), ports), tls.clone(), joining, background)
+                App::open(node, listeners, config.listeners.bind.main(), ports, tls.clone(), joining, background)
                     .await?;
             super::certificates::watch(&app.engine.node().core, tls.as_ref(), access.tls.as_ref(), &mut app.tasks);
             if let Some(users) = file_users {
@@ -161,7 +161,8 @@ impl App {
     async fn open(
         node: Node,
         listeners: Listeners,
-        (bind, ports): (IpAddr, Ports),
+        bind: IpAddr,
+        ports: Ports,
         tls: Option<ClientTls>,
         joining: Option<JoiningMember>,
         background: &Handle,
@@ -391,10 +392,12 @@ fn settings(config: &Config, access: &Access) -> Settings {
 /// the node does not know the names that clients use, and with TLS the browser checks the name.
 fn http_hosts(config: &Config) -> HttpHosts {
     let names = config.http_hosts.iter().chain(&config.identity.advertise).cloned().collect();
-    match config.http_hosts.is_empty() {
-        false => HttpHosts::Only(names),
-        true if config.listeners.bind.is_loopback() && !config.demands_tls() => HttpHosts::Local(names),
-        true => HttpHosts::Any,
+    if !config.http_hosts.is_empty() {
+        HttpHosts::Only(names)
+    } else if config.listeners.bind.is_loopback() && !config.demands_tls() {
+        HttpHosts::Local(names)
+    } else {
+        HttpHosts::Any
     }
 }
 

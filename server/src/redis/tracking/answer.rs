@@ -19,10 +19,13 @@ pub(crate) async fn answer_listener(tracking: &Tracking, request: Bytes) -> Byte
             notify::decide(tracking);
             token.map_or_else(message::unknown, message::begun)
         }
-        Some(SubscriptionRequest::Prefixes { token, prefixes }) => match subscribers.set_prefixes(token, prefixes) {
-            true => message::known(),
-            false => message::unknown(),
-        },
+        Some(SubscriptionRequest::Prefixes { token, prefixes }) => {
+            if subscribers.set_prefixes(token, prefixes) {
+                message::known()
+            } else {
+                message::unknown()
+            }
+        }
         Some(SubscriptionRequest::Change { token }) => {
             let answer = match subscribers.find(token) {
                 Some(one) => one.fetch().await,

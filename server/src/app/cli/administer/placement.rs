@@ -59,11 +59,12 @@ fn result(state: &ClusterState) -> String {
 }
 
 fn give_up_after(silence: Duration, reason: &str) -> Result<(), AdministerError> {
-    match silence < STATUS_TIMEOUT {
-        true => Ok(()),
-        false => Err(AdministerError::Refused(format!(
+    if silence < STATUS_TIMEOUT {
+        Ok(())
+    } else {
+        Err(AdministerError::Refused(format!(
             "the progress has been unknown for {STATUS_TIMEOUT:?}: {reason}\n  hint: the slots go on moving by themselves; see \
              `forebay cluster status`"
-        ))),
+        )))
     }
 }

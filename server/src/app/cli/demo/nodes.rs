@@ -208,13 +208,14 @@ impl Nodes {
 /// Refuses settings that the demo chooses itself.
 fn refuse(config: &Config) -> Result<(), Vec<Diagnostic>> {
     let joins = config.role.member().is_some_and(|cluster| !cluster.join.is_empty() || cluster.discover.is_some());
-    match joins {
-        true => Err(vec![Diagnostic::unplaced(
+    if joins {
+        Err(vec![Diagnostic::unplaced(
             "--join, --discover",
             "the demo's nodes form a cluster of their own",
             "run `forebay node` to join another",
-        )]),
-        false => Ok(()),
+        )])
+    } else {
+        Ok(())
     }
 }
 
