@@ -22,6 +22,7 @@ mod cluster;
 mod connection;
 mod elements;
 mod forebay;
+mod key_specs;
 pub mod pubsub;
 pub(crate) mod query;
 mod random;

@@ -31,9 +31,10 @@ impl Frame {
     /// Like [`args`](Self::args), but for a buffer that can be shared, so that an argument can be
     /// kept without a copy ([`Args::shared`]).
     pub fn shared_args<'a>(&'a self, buf: &'a Bytes) -> Args<'a> {
-        match self.is_inline {
-            true => Args::from_spans(&self.unquoted, &self.spans),
-            false => Args::from_shared_spans(buf, &self.spans),
+        if self.is_inline {
+            Args::from_spans(&self.unquoted, &self.spans)
+        } else {
+            Args::from_shared_spans(buf, &self.spans)
         }
     }
 

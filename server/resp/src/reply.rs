@@ -190,6 +190,22 @@ impl Reply {
         self.head(b'*', count);
     }
 
+    /// An array of bulk strings.
+    pub fn bulk_array(&mut self, values: impl IntoIterator<Item: AsRef<[u8]>, IntoIter: ExactSizeIterator>) {
+        let values = values.into_iter();
+        self.array(values.len());
+        for value in values {
+            self.bulk(value.as_ref());
+        }
+    }
+
+    /// The name of a field of a [`map`](Self::map). Its value must follow:
+    /// `reply.field("port").integer(6379)`.
+    pub fn field(&mut self, name: &str) -> &mut Reply {
+        self.bulk(name.as_bytes());
+        self
+    }
+
     /// Appends a reply that is already encoded, such as the reply of another node.
     #[inline]
     pub fn raw(&mut self, reply: &[u8]) {
@@ -210,6 +226,15 @@ impl Reply {
     #[inline]
     pub fn null(&mut self) {
         self.either(b"$-1\r\n", b"_\r\n");
+    }
+
+    /// The value as `write` appends it, or [`null`](Self::null) if there is none.
+    #[inline]
+    pub fn optional<T>(&mut self, value: Option<T>, write: impl FnOnce(&mut Reply, T)) {
+        match value {
+            Some(value) => write(self, value),
+            None => self.null(),
+        }
     }
 
     /// A missing array: `*-1` or `_`.

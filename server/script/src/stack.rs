@@ -41,7 +41,9 @@ pub(crate) fn function(
 /// are also the elements of `holder`, which has room for them. Returns false with the thrown value.
 pub(crate) fn call(
     lua: &Lua,
-    (holder, handler, function): (&Table, &Function, &Function),
+    holder: &Table,
+    handler: &Function,
+    function: &Function,
     lists: &[Args<'_>],
 ) -> mlua::Result<(bool, Value)> {
     const HOLDER: c_int = 1;

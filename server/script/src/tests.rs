@@ -151,7 +151,7 @@ fn a_function_that_leaks_leaves_room_for_other_scripts() {
     let none: [&[u8]; 0] = [];
     let input = Input { keys: Args::from(&none[..]), args: Args::from(&none[..]), memory: MEMORY, unpack_limit: 0 };
     for _ in 0..80 {
-        VM.with_borrow_mut(|vm| vm.run_function((&library, 0), input, host, &mut Reply::new())).unwrap();
+        VM.with_borrow_mut(|vm| vm.run_function(&library, 0, input, host, &mut Reply::new())).unwrap();
         assert_eq!(run("return #string.rep('x', 1e6)", &[]), ":1000000\r\n");
     }
 }

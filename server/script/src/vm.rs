@@ -110,7 +110,8 @@ impl Vm {
     /// As for [`Self::run_script`].
     pub fn run_function(
         &mut self,
-        (library, index): (&Library, usize),
+        library: &Library,
+        index: usize,
         input: Input<'_>,
         host: &mut dyn LuaHost,
         reply: &mut Reply,
@@ -204,7 +205,7 @@ impl Vm {
     /// Calls a function. mlua's own calls would turn a thrown table into text.
     fn protected(&self, function: &Function, lists: &[Args<'_>]) -> Result<Value, ScriptError> {
         let Sandbox { parameters, note_failure, .. } = &self.sandbox;
-        let (has_returned, value) = stack::call(&self.lua, (parameters, note_failure, function), lists)?;
+        let (has_returned, value) = stack::call(&self.lua, parameters, note_failure, function, lists)?;
         if has_returned {
             return Ok(value);
         }

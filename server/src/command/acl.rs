@@ -9,7 +9,7 @@ pub(crate) mod screen;
 
 use forebay_resp::{Args, Reply};
 
-use super::server::introspection::describe::CATEGORIES;
+use super::server::introspection::describe::category_names;
 use super::table::{Table, help};
 use crate::base::error::CommandError;
 use crate::command::call::spec::{Categories, Flags, Positions, Spec};
@@ -123,16 +123,16 @@ fn from(first: u32, args: Args<'_>) -> Positions {
 }
 
 fn categories(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let names: Vec<&str> = match call.args.len() {
-        2 => CATEGORIES.iter().map(|(_, name)| *name).collect(),
+    let names: Vec<String> = match call.args.len() {
+        2 => category_names(Categories::all()).collect(),
         3 => {
             let unknown = || format!("ERR Unknown category '{}'", call.text(2).chars().take(128).collect::<String>());
             let commands = commands::of_category(call.arg(2), Spec::listed_categories).ok_or_else(unknown)?;
-            commands.iter().map(|command| command.full_name).collect()
+            commands.iter().map(|command| command.full_name.to_owned()).collect()
         }
         _ => return Err(call.subcommand_syntax()),
     };
-    write_all(call.reply, names.iter());
+    call.reply.bulk_array(names);
     Ok(Flow::Continue)
 }
 
@@ -179,16 +179,13 @@ fn get_user(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let (passwords, reply) = (call.node.users.passwords_of(user), &mut *call.reply);
     let flags = rules::flags(user, &passwords);
     reply.map(6);
-    reply.bulk(b"flags");
-    reply.set(flags.len());
+    reply.field("flags").set(flags.len());
     for flag in flags {
         reply.bulk(flag.as_bytes());
     }
-    reply.bulk(b"passwords");
-    write_all(reply, passwords.hashes.iter().map(|hash| rules::hexadecimal(hash)));
+    reply.field("passwords").bulk_array(passwords.hashes.iter().map(|hash| rules::hexadecimal(hash)));
     write_selector(reply, &user.selectors[0]);
-    reply.bulk(b"selectors");
-    reply.array(user.selectors.len() - 1);
+    reply.field("selectors").array(user.selectors.len() - 1);
     for selector in &user.selectors[1..] {
         reply.map(3);
         write_selector(reply, selector);
@@ -199,14 +196,13 @@ fn get_user(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 fn write_selector(reply: &mut Reply, selector: &Selector) {
     let [commands, keys, channels] = [rules::of_commands, rules::of_keys, rules::of_channels].map(|of| of(selector));
     for (name, rules) in [("commands", commands), ("keys", keys), ("channels", channels)] {
-        reply.bulk(name.as_bytes());
-        reply.bulk(&rules.join(&b' '));
+        reply.field(name).bulk(&rules.join(&b' '));
     }
 }
 
 fn list(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let users = &call.node.users;
-    write_all(call.reply, users.directory().users.values().map(|user| rules::line(user, &users.passwords_of(user))));
+    call.reply.bulk_array(users.directory().users.values().map(|user| rules::line(user, &users.passwords_of(user))));
     Ok(Flow::Continue)
 }
 
@@ -232,38 +228,26 @@ fn log(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 fn write_entry(call: &mut Call<'_>, entry: &DenialEntry) {
     let (DenialEntry { denial, context, client, count, id, created, updated }, reply) = (entry, &mut *call.reply);
     reply.map(10);
-    reply.bulk(b"count");
-    reply.integer(*count as i64);
+    reply.field("count").integer(*count as i64);
     let (reason, user) = (denial.reason.as_str().as_bytes(), denial.user.as_bytes());
     let texts = [("reason", reason), ("context", context.as_bytes()), ("object", &denial.object), ("username", user)];
     for (name, text) in texts {
-        reply.bulk(name.as_bytes());
-        reply.bulk(text);
+        reply.field(name).bulk(text);
     }
-    reply.bulk(b"age-seconds");
-    reply.double((call.now - updated).max(0) as f64 / 1000.0);
-    reply.bulk(b"client-info");
-    reply.bulk(client.as_bytes());
+    reply.field("age-seconds").double((call.now - updated).max(0) as f64 / 1000.0);
+    reply.field("client-info").bulk(client.as_bytes());
     let numbers = [("entry-id", *id as i64), ("timestamp-created", *created), ("timestamp-last-updated", *updated)];
     for (name, number) in numbers {
-        reply.bulk(name.as_bytes());
-        reply.integer(number);
+        reply.field(name).integer(number);
     }
 }
 
 fn names(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    write_all(call.reply, call.node.users.directory().users.keys());
+    call.reply.bulk_array(call.node.users.directory().users.keys());
     Ok(Flow::Continue)
 }
 
 fn whoami(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.reply.bulk(call.session.account.as_ref().map_or(DEFAULT, |account| &account.name).as_bytes());
     Ok(Flow::Continue)
-}
-
-fn write_all(reply: &mut Reply, texts: impl ExactSizeIterator<Item = impl AsRef<[u8]>>) {
-    reply.array(texts.len());
-    for text in texts {
-        reply.bulk(text.as_ref());
-    }
 }

@@ -20,10 +20,10 @@ use super::stream::read::StreamRead;
 use crate::base::error::CommandError;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::call::{AsyncAction, Call, Flow};
+use crate::command::key_specs::TAKEN;
 use crate::redis::waiting::{Awaited, Ticket};
 
 const WRITE: Flags = Flags::WRITE.union(Flags::BLOCKING);
-const TAKEN: KeyUse = KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::DELETE);
 const INSERTED: KeyUse = KeyUse::RW.union(KeyUse::INSERT);
 const ALL: &[KeySpec] = &[KeySpec::range(TAKEN, 1, -2, 1)];
 const COUNTED: &[KeySpec] = &[KeySpec::counted(TAKEN, 2)];
@@ -132,16 +132,12 @@ fn wait(_: &mut Call<'_>) -> Result<Flow, CommandError> {
 }
 
 fn wait_for_elements(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let end = 3 + call.number_of_keys(2)?;
-    lists::End::parse(call, end)?;
-    call.pop_count(end + 1)?;
+    call.pop_options(2, lists::End::parse)?;
     Ok(Flow::AsyncAction(AsyncAction::Element))
 }
 
 fn wait_for_members(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let end = 3 + call.number_of_keys(2)?;
-    sorted_set_pop::End::parse(call, end)?;
-    call.pop_count(end + 1)?;
+    call.pop_options(2, sorted_set_pop::End::parse)?;
     Ok(Flow::AsyncAction(AsyncAction::Element))
 }
 
@@ -301,7 +297,7 @@ fn take(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     let sources = if matches!(operation, Operation::Move(..)) { 1 } else { call.keys.len() };
     let taken = match call.arg(at) {
         phase if phase == Phase::End.name() => Ok(false),
-        phase => try_to_take(call, keyspace, operation, (ticket, sources), phase == Phase::First.name()),
+        phase => try_to_take(call, keyspace, operation, ticket, sources, phase == Phase::First.name()),
     };
     match (&taken, ticket) {
         (Ok(false), Some(_)) if call.arg(at) != Phase::End.name() => return Err(CommandError::NoElement),
@@ -341,7 +337,8 @@ fn try_to_take(
     call: &mut Call<'_>,
     keyspace: &mut Keyspace<'_>,
     operation: Operation,
-    (ticket, sources): (Option<Ticket>, usize),
+    ticket: Option<Ticket>,
+    sources: usize,
     is_first_attempt: bool,
 ) -> Result<bool, CommandError> {
     let wanted = if operation.awaits() == Awaited::List { ObjectType::List } else { ObjectType::SortedSet };

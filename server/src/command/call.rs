@@ -164,6 +164,13 @@ pub struct ReplicaWait {
 }
 
 impl<'c> Call<'c> {
+    /// Replies `OK`, as the result of a handler that runs on the node.
+    #[inline]
+    pub fn reply_ok(&mut self) -> Result<Flow, CommandError> {
+        self.reply.ok();
+        Ok(Flow::Continue)
+    }
+
     /// Argument `at` as a timeout in milliseconds. 0 stands for [`LONGEST_WAIT`].
     ///
     /// # Errors
@@ -246,6 +253,17 @@ impl<'c> Call<'c> {
     /// When it is not an integer above 0.
     pub fn number_of_keys(&self, at: usize) -> Result<usize, CommandError> {
         self.count_from(at, 1, "ERR numkeys should be greater than 0")
+    }
+
+    /// Reads `numkeys key [key ...] <end> [COUNT count]` of LMPOP and its relatives, from argument
+    /// `at` on. Returns the end and the count.
+    pub fn pop_options<E>(
+        &self,
+        at: usize,
+        parse_end: fn(&Self, usize) -> Result<E, CommandError>,
+    ) -> Result<(E, usize), CommandError> {
+        let after_keys = at + 1 + self.number_of_keys(at)?;
+        Ok((parse_end(self, after_keys)?, self.pop_count(after_keys + 1)?))
     }
 
     /// The option `[COUNT count]` of a command that removes elements, from argument `at` on. The

@@ -32,8 +32,10 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::KEEPS_CACHING
                 "Sets whether the keys of the next command are tracked.",
                 "<YES | NO>",
             ),
+        // A server ignores the capabilities that it has no use for. Valkey's only one, `redirect`,
+        // is about replicas outside a cluster.
         Spec::new("capa", -3, ANY_TIME.union(Flags::ALLOW_BUSY), Categories::CONNECTION)
-            .on_node(capa)
+            .on_node(|call| call.reply_ok())
             .differs("From Valkey 8. No effect: only the port decides whether a node redirects or forwards.")
             .docs(
                 "connection",
@@ -169,13 +171,6 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::KEEPS_CACHING
     ])
     .docs("connection", "2.4.0", "Depends on subcommand.", "Manages connections.", "")];
 
-/// A server ignores the capabilities that it has no use for. Valkey's only one, `redirect`, is about
-/// replicas outside a cluster.
-fn capa(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    call.reply.ok();
-    Ok(Flow::Continue)
-}
-
 fn id(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.reply.integer(call.session.client.id as i64);
     Ok(Flow::Continue)
@@ -193,8 +188,7 @@ fn getname(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 fn setname(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     set_name(call, call.arg(2))?;
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 /// Sets the name of the connection. An empty name removes it.
@@ -207,9 +201,10 @@ pub(super) fn set_name(call: &mut Call<'_>, name: &[u8]) -> Result<(), CommandEr
 /// `CLIENT LIST` shows the name within a line of fields, so it must not contain spaces or line
 /// ends.
 pub(super) fn check_name(name: &[u8]) -> Result<(), CommandError> {
-    match is_printable(name) {
-        true => Ok(()),
-        false => Err(CommandError::text("ERR Client names cannot contain spaces, newlines or special characters.")),
+    if is_printable(name) {
+        Ok(())
+    } else {
+        Err(CommandError::text("ERR Client names cannot contain spaces, newlines or special characters."))
     }
 }
 
@@ -230,8 +225,7 @@ fn setinfo(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let label = if is_name { &mut labels.library_name } else { &mut labels.library_version };
     *label = String::from_utf8_lossy(value).into_owned();
     drop(labels);
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn reply(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -253,16 +247,14 @@ fn reply(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 fn no_evict(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let on = on_or_off(call)?;
     call.session.client.no_evict.store(on, Relaxed);
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn no_touch(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let on = on_or_off(call)?;
     call.session.no_touch = on;
     call.session.client.no_touch.store(on, Relaxed);
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn on_or_off(call: &Call<'_>) -> Result<bool, CommandError> {

@@ -36,8 +36,9 @@ const REPLICAS_OF_SLOTS: &str =
     "Empty with the placement `spread`, where a replica belongs to a slot, and not to a node.";
 
 pub(super) const TABLE: &[Spec] = &[
+    // Clients are sent to a new owner only when it has the whole slot, so there is no `-ASK`.
     Spec::new("asking", 1, Flags::FAST, Categories::CONNECTION)
-        .on_node(asking)
+        .on_node(|call| call.reply_ok())
         .differs("No effect: there are no `-ASK` redirections.")
         .docs("cluster", "3.0.0", "O(1)", "Precedes a request that follows an `-ASK` redirection.", ""),
     Spec::new("cluster", -2, Flags::empty(), Categories::empty())
@@ -248,8 +249,7 @@ fn replicas(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         return Err(CommandError::text("ERR The specified node is not a master"));
     }
     let lines: Vec<_> = layout.replicas_of(master).map(|replica| nodes::line(&layout, replica.node, &[])).collect();
-    call.reply.array(lines.len());
-    lines.iter().for_each(|line| call.reply.bulk(line.as_bytes()));
+    call.reply.bulk_array(&lines);
     Ok(Flow::Continue)
 }
 
@@ -271,24 +271,15 @@ fn links(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     Ok(Flow::Continue)
 }
 
-/// Has no effect. Clients are sent to a new owner only when it has the whole slot, so there is no
-/// `-ASK`.
-fn asking(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    call.reply.ok();
-    Ok(Flow::Continue)
-}
-
 fn readonly(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.session.readonly = true;
     *call.session.client.reader.lock() = call.node.member().map(|member| member.replication.add_reader());
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn readwrite(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.session.end_readonly();
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 #[cfg(test)]

@@ -157,8 +157,7 @@ fn reset(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 fn select(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let db = call.database(1)?;
     call.session.select(db);
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 /// An argument that is no `int` gets the handler's error.
@@ -241,23 +240,16 @@ fn version_of(protocol: Protocol) -> i64 {
 }
 
 fn write_server_facts(call: &mut Call<'_>) {
-    let reply = &mut *call.reply;
+    let (protocol, reply) = (version_of(call.reply.protocol()), &mut *call.reply);
     reply.map(7);
-    reply.bulk(b"server");
-    reply.bulk(b"redis");
-    reply.bulk(b"version");
-    reply.bulk(REDIS_VERSION.as_bytes());
-    reply.bulk(b"proto");
-    reply.integer(version_of(reply.protocol()));
-    reply.bulk(b"id");
-    reply.integer(call.session.client.id as i64);
-    reply.bulk(b"mode");
-    reply.bulk(call.session.entry_port.mode().as_bytes());
-    reply.bulk(b"role");
-    reply.bulk(match Role::of(call.node, call.session) {
+    reply.field("server").bulk(b"redis");
+    reply.field("version").bulk(REDIS_VERSION.as_bytes());
+    reply.field("proto").integer(protocol);
+    reply.field("id").integer(call.session.client.id as i64);
+    reply.field("mode").bulk(call.session.entry_port.mode().as_bytes());
+    reply.field("role").bulk(match Role::of(call.node, call.session) {
         Role::Master { .. } => &b"master"[..],
         Role::Replica { .. } => b"replica",
     });
-    reply.bulk(b"modules");
-    reply.array(0);
+    reply.field("modules").array(0);
 }

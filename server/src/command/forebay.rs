@@ -207,8 +207,7 @@ fn reached(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     }
     // As for any read without keys, the reply waits until other nodes have no older copies. The
     // invalidation of a group has suspended all slots.
-    call.reply.simple("OK");
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn sync(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -260,16 +259,11 @@ fn topology(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let topology = call.node.topology.load();
     let count = |holds: &dyn Fn(u16) -> bool| (0..SLOT_COUNT).filter(|slot| holds(*slot)).count() as i64;
     call.reply.map(5);
-    call.reply.bulk(b"peer_protocol");
-    call.reply.integer(i64::from(forebay_cluster::PEER_PROTOCOL));
-    call.reply.bulk(b"epoch");
-    call.reply.integer(topology.epoch() as i64);
-    call.reply.bulk(b"slots_without_owner");
-    call.reply.integer(count(&|slot| topology.owner_of(slot).is_none()));
-    call.reply.bulk(b"slots_syncing");
-    call.reply.integer(count(&|slot| topology.syncing(slot).next().is_some()));
-    call.reply.bulk(b"nodes");
-    call.reply.array(topology.nodes().len());
+    call.reply.field("peer_protocol").integer(i64::from(forebay_cluster::PEER_PROTOCOL));
+    call.reply.field("epoch").integer(topology.epoch() as i64);
+    call.reply.field("slots_without_owner").integer(count(&|slot| topology.owner_of(slot).is_none()));
+    call.reply.field("slots_syncing").integer(count(&|slot| topology.syncing(slot).next().is_some()));
+    call.reply.field("nodes").array(topology.nodes().len());
     for node in topology.nodes() {
         let is_node = |other: &TopologyNode| other.number == node.number;
         let mut facts = Facts::new();

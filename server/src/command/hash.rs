@@ -16,19 +16,13 @@ use super::random::hrandfield;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
-use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
+use crate::command::call::spec::{Categories, Flags, Load, Positions, Spec};
+use crate::command::key_specs::{ADDED_TO, DELETED_FROM, INSERTED_INTO, LOOKED_AT, READ_OUT, UPDATED};
 use replay::replicate_fields;
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
 const FAST_WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
-
-const LOOKED_AT: &[KeySpec] = &[KeySpec::one(KeyUse::RO)];
-const READ_OUT: &[KeySpec] = &[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))];
-const UPDATED: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::UPDATE))];
-const ADDED_TO: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::UPDATE))];
-const INSERTED_INTO: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::INSERT))];
-const DELETED_FROM: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::DELETE))];
 
 const UNORDERED: &[&str] = &["nondeterministic_output_order"];
 const RANDOM: &[&str] = &["nondeterministic_output"];

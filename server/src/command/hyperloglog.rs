@@ -226,8 +226,7 @@ fn pfdebug(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
 
 fn pfselftest(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     self_test::run(rand::random(), sparse_limit(call))?;
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn copy_of(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Result<Option<Counter>, CommandError> {

@@ -20,12 +20,12 @@ use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::options::OptionParser;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
+use crate::command::key_specs::TAKEN;
 
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
 
 const ALL_LOOKED_AT: &[KeySpec] = &[KeySpec::range(KeyUse::RO, 1, -1, 1)];
 const ALL_REMOVED: &[KeySpec] = &[KeySpec::range(KeyUse::RM.union(KeyUse::DELETE), 1, -1, 1)];
-const TAKEN: KeyUse = KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::DELETE);
 
 const SUM_OF_SHARDS: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
 const PER_KEY: &str = "O(N), N being the number of keys";

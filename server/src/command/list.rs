@@ -6,6 +6,7 @@
 mod search;
 pub(crate) mod transfer;
 
+use forebay_resp::Reply;
 use forebay_store::{Keyspace, ListMut, ListRef};
 
 use super::argument::index_range::IndexRange;
@@ -13,6 +14,7 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::command::key_specs::{DELETED_FROM, INSERTED_INTO, LOOKED_AT, READ_OUT, TAKEN, UPDATED};
 use search::{lpos, lrem};
 use transfer::{lmove, lmpop, rpoplpush};
 
@@ -21,12 +23,6 @@ const WRITE: Flags = Flags::WRITE;
 const GROW: Flags = WRITE.union(Flags::DENYOOM);
 const FAST_GROW: Flags = GROW.union(Flags::FAST);
 
-const LOOKED_AT: &[KeySpec] = &[KeySpec::one(KeyUse::RO)];
-const READ_OUT: &[KeySpec] = &[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))];
-const UPDATED: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::UPDATE))];
-const INSERTED_INTO: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::INSERT))];
-const DELETED_FROM: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::DELETE))];
-const TAKEN: KeyUse = KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::DELETE);
 const MOVED: &[KeySpec] = &[KeySpec::at(TAKEN, 1), KeySpec::at(KeyUse::RW.union(KeyUse::INSERT), 2)];
 
 const PER_ELEMENT: &str = "O(N), N being the number of elements added";
@@ -296,10 +292,7 @@ fn lindex(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comman
         None => None,
         Some(list) => position(call.integer(2)?, list.len()).and_then(|at| list.get(at)),
     };
-    match element {
-        Some(element) => call.reply.bulk(element),
-        None => call.reply.null(),
-    }
+    call.reply.optional(element, Reply::bulk);
     Ok(())
 }
 

@@ -226,10 +226,7 @@ fn confirm(call: &mut Call<'_>, kind: ChannelKind, name: Option<&[u8]>, is_share
     let reply = if session.replies == Replies::On { &mut *call.reply } else { &mut message };
     reply.push(3);
     reply.bulk(call.command.full_name.as_bytes());
-    match name {
-        Some(name) => reply.bulk(name),
-        None => reply.null(),
-    }
+    reply.optional(name, Reply::bulk);
     reply.integer(if kind == Sharded { sharded } else { plain + patterns } as i64);
     if !message.is_empty() {
         call.node.pubsub.channels.send([&session.client], &message.copy_to_bytes(message.len()));
@@ -243,10 +240,7 @@ fn channels(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError
     describe(call, |call, reach| {
         let mut names = call.node.pubsub.channels.names(kind, reach);
         names.retain(|name| call.args.get(2).is_none_or(|pattern| glob::matches(pattern, name)));
-        call.reply.array(names.len());
-        for name in names {
-            call.reply.bulk(&name);
-        }
+        call.reply.bulk_array(names);
     })
 }
 

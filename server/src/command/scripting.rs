@@ -14,9 +14,9 @@ use forebay_store::{Keyspace, parse_integer};
 
 use super::server::monitor;
 use crate::base::error::CommandError;
-use crate::command::call::Call;
 use crate::command::call::command::Command;
 use crate::command::call::spec::{Categories, Code, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::command::call::{Call, KeyedRequest};
 use crate::keyspace::upkeep::room;
 use crate::node::Node;
 use crate::redis::scripts::cache::ScriptOrigin;
@@ -129,17 +129,15 @@ fn evaluate(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comm
             Arc::new(Script::compile(call.arg(1))?)
         }
     };
-    run(call, keyspace, (ScriptKind::Script, script.flags), |vm, host, reply| {
-        vm.run_script(&script, input, host, reply)
-    })
+    run(call, keyspace, ScriptKind::Script, script.flags, |vm, host, reply| vm.run_script(&script, input, host, reply))
 }
 
 fn call_function(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let libraries = call.node.scripts.libraries.load_full();
     let (library, index) = libraries.find(call.arg(1)).ok_or(CommandError::text("ERR Function not found"))?;
     let input = read_input(call, CommandError::text("ERR Bad number of keys provided"))?;
-    run(call, keyspace, (ScriptKind::Function, Some(library.functions[index].flags)), |vm, host, reply| {
-        vm.run_function((library, index), input, host, reply)
+    run(call, keyspace, ScriptKind::Function, Some(library.functions[index].flags), |vm, host, reply| {
+        vm.run_function(library, index, input, host, reply)
     })
 }
 
@@ -156,7 +154,8 @@ fn read_input<'c>(call: &Call<'c>, no_number: CommandError) -> Result<Input<'c>,
 fn run(
     call: &mut Call<'_>,
     keyspace: &mut Keyspace<'_>,
-    (kind, declared): (ScriptKind, Option<ScriptFlags>),
+    kind: ScriptKind,
+    declared: Option<ScriptFlags>,
     script: impl FnOnce(&mut Vm, &mut dyn LuaHost, &mut Reply) -> Result<(), ScriptError>,
 ) -> Result<(), CommandError> {
     let flags = admit(call, keyspace, declared)?;
@@ -164,7 +163,7 @@ fn run(
         monitor::show_script(call.node, call.session, call.command, call.args);
     }
     let Call { command, args, keys, session, reply, node, .. } = call;
-    let mut host = ScriptHost::new(node, session, keyspace, (command, *args, keys), (kind, flags));
+    let mut host = ScriptHost::new(node, session, keyspace, KeyedRequest { command, args: *args, keys }, kind, flags);
     let result = with_vm(|vm| script(vm, &mut host, reply));
     host.end(result)
 }

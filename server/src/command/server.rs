@@ -84,8 +84,7 @@ fn replicaof(call: &mut Call<'_>) -> Result<Flow, CommandError> {
             "ERR this server does not use Redis' replication: copy a server with `forebay import --follow`, or add a node with --join",
         ));
     }
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 /// Replies with the seconds since 1970, and the microseconds of the current second.
@@ -149,9 +148,10 @@ impl ShutdownOptions {
             *option = true;
         }
         let ends = options.saves || options.does_not_save || options.now || options.force;
-        match options.abort && ends || options.saves && options.does_not_save {
-            true => Err(CommandError::Syntax),
-            false => Ok(options),
+        if options.abort && ends || options.saves && options.does_not_save {
+            Err(CommandError::Syntax)
+        } else {
+            Ok(options)
         }
     }
 }
@@ -169,9 +169,10 @@ fn shutdown(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         return Err(call.node.scripts.long.refusal());
     }
     if options.abort {
-        return Err(CommandError::text(match call.node.gates.is_draining() {
-            true => "ERR The shutdown has begun and cannot be aborted.",
-            false => "ERR No shutdown in progress.",
+        return Err(CommandError::text(if call.node.gates.is_draining() {
+            "ERR The shutdown has begun and cannot be aborted."
+        } else {
+            "ERR No shutdown in progress."
         }));
     }
     if options.saves && !options.force {

@@ -13,16 +13,11 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::command::key_specs::{DELETED_FROM, INSERTED_INTO, LOOKED_AT, READ_OUT, TAKEN};
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = READ.union(Flags::FAST);
 const FAST_WRITE: Flags = Flags::WRITE.union(Flags::FAST);
-
-const LOOKED_AT: &[KeySpec] = &[KeySpec::one(KeyUse::RO)];
-const READ_OUT: &[KeySpec] = &[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))];
-const INSERTED_INTO: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::INSERT))];
-const DELETED_FROM: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::DELETE))];
-const TAKEN: KeyUse = KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::DELETE);
 
 const RANDOM: &[&str] = &["nondeterministic_output"];
 const UNORDERED: &[&str] = &["nondeterministic_output_order"];

@@ -20,20 +20,14 @@ use super::random::zrandmember;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
-use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
+use crate::command::call::spec::{Categories, Flags, KeySpec, Load, Positions, Spec};
+use crate::command::key_specs::{ADDED_TO, DELETED_FROM, LOOKED_AT, READ_OUT, TAKEN, UPDATED};
 use pop::{zmpop, zpopmax, zpopmin};
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = READ.union(Flags::FAST);
 const WRITE: Flags = Flags::WRITE;
 const FAST_WRITE: Flags = WRITE.union(Flags::FAST);
-
-const LOOKED_AT: &[KeySpec] = &[KeySpec::one(KeyUse::RO)];
-const READ_OUT: &[KeySpec] = &[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))];
-const UPDATED: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::UPDATE))];
-const ADDED_TO: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::UPDATE))];
-const DELETED_FROM: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::DELETE))];
-const TAKEN: KeyUse = KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::DELETE);
 
 const RANDOM: &[&str] = &["nondeterministic_output"];
 
@@ -231,9 +225,10 @@ impl Options {
             wanted = self.allows(before, score).then_some(score);
             wanted.filter(|score| !score.is_nan())
         });
-        match wanted.is_some_and(f64::is_nan) {
-            true => Err(CommandError::text("ERR resulting score is not a number (NaN)")),
-            false => Ok((before, wanted)),
+        if wanted.is_some_and(f64::is_nan) {
+            Err(CommandError::text("ERR resulting score is not a number (NaN)"))
+        } else {
+            Ok((before, wanted))
         }
     }
 

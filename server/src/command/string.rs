@@ -145,9 +145,10 @@ pub(super) static TABLE: &[Spec] = &[
 
 /// SET reveals the old value only with the options `GET` and `IFEQ`.
 fn use_of_set(args: Args<'_>, _: usize) -> KeyUse {
-    match args.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get") || word.eq_ignore_ascii_case(b"ifeq")) {
-        true => REPLACE,
-        false => KeyUse::OW | KeyUse::UPDATE,
+    if args.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get") || word.eq_ignore_ascii_case(b"ifeq")) {
+        REPLACE
+    } else {
+        KeyUse::OW | KeyUse::UPDATE
     }
 }
 

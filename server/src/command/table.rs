@@ -100,9 +100,10 @@ impl Table {
     #[inline]
     pub fn resolve(&self, args: Args<'_>) -> Result<&Command, Unresolved<'_>> {
         let command = self.named(args)?;
-        match command.spec.accepts(args.len()) && !matches!(command.spec.run, Run::Subcommand) {
-            true => Ok(command),
-            false => Err(Unresolved { error: CommandError::Arity(command.full_name), command: Some(command) }),
+        if command.spec.accepts(args.len()) && !matches!(command.spec.run, Run::Subcommand) {
+            Ok(command)
+        } else {
+            Err(Unresolved { error: CommandError::Arity(command.full_name), command: Some(command) })
         }
     }
 
@@ -114,9 +115,10 @@ impl Table {
     pub fn named(&self, args: Args<'_>) -> Result<&Command, Unresolved<'_>> {
         let nameless = |error| Unresolved { error, command: None };
         let command = self.by_name(&args[0]).ok_or_else(|| nameless(unknown(args)))?;
-        match command.subcommands.is_empty() || args.len() == 1 {
-            true => Ok(command),
-            false => subcommand(command, &args[1]).map_err(nameless),
+        if command.subcommands.is_empty() || args.len() == 1 {
+            Ok(command)
+        } else {
+            subcommand(command, &args[1]).map_err(nameless)
         }
     }
 

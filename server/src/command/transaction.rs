@@ -78,8 +78,7 @@ fn multi(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.session.is_queueing = true;
     call.session.client.queued.store(0, Relaxed);
     call.session.transaction.get_or_insert_default();
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn discard(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -87,8 +86,7 @@ fn discard(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         return Err(CommandError::text("ERR DISCARD without MULTI"));
     }
     call.session.end_transaction();
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn exec(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -105,6 +103,5 @@ fn watch(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 fn unwatch(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.session.transaction = None;
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }

@@ -209,7 +209,7 @@ pub(super) fn of_commands(selector: &Selector) -> Vec<Vec<u8>> {
     std::iter::once(first).chain(selector.commands.rules.iter().map(String::as_str)).map(Vec::from).collect()
 }
 
-pub(super) fn hexadecimal(bytes: &[u8]) -> String {
+pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -18,10 +18,8 @@ pub(crate) fn parse_limit(text: &[u8]) -> Option<f64> {
 }
 
 fn parse(text: &[u8]) -> Option<f64> {
-    let number: f64 = match is_hexadecimal(text) {
-        true => hexadecimal(text)?,
-        false => std::str::from_utf8(text).ok()?.parse().ok()?,
-    };
+    let number: f64 =
+        if is_hexadecimal(text) { hexadecimal(text)? } else { std::str::from_utf8(text).ok()?.parse().ok()? };
     (!number.is_nan()).then_some(number)
 }
 

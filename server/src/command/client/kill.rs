@@ -23,9 +23,10 @@ struct Filters {
 
 pub(super) fn kill(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let by_address_alone = call.args.len() == 3;
-    let filters = match by_address_alone {
-        true => Filters { address: Some(call.text(2)), ..Filters::default() },
-        false => Filters::parse(call)?,
+    let filters = if by_address_alone {
+        Filters { address: Some(call.text(2)), ..Filters::default() }
+    } else {
+        Filters::parse(call)?
     };
     let caller = call.session.client.id;
     let selected: Vec<Arc<Client>> =

@@ -1,7 +1,7 @@
 //! CLIENT PAUSE, CLIENT UNPAUSE and CLIENT UNBLOCK.
 
 use crate::base::error::CommandError;
-use crate::command::call::{Call, Flow};
+use crate::command::call::{Call, Flow, parse_timeout};
 use crate::core::gates::PauseMode;
 use crate::redis::clients::Unblocked;
 
@@ -9,14 +9,12 @@ pub(super) fn pause(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let mode = parse_mode(call)?;
     let until = parse_end(call)?;
     call.node.gates.pause(mode, until, call.now);
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 pub(super) fn unpause(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.node.gates.unpause();
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 /// Ends another client's wait for an element of a list or sorted set. A `WAIT` is not interrupted.
@@ -46,9 +44,6 @@ fn parse_mode(call: &Call<'_>) -> Result<PauseMode, CommandError> {
 
 /// The time when the pause ends.
 fn parse_end(call: &Call<'_>) -> Result<i64, CommandError> {
-    let timeout = call.integer(2).map_err(|_| CommandError::text("ERR timeout is not an integer or out of range"))?;
-    if timeout < 0 {
-        return Err(CommandError::text("ERR timeout is negative"));
-    }
-    call.now.checked_add(timeout).ok_or(CommandError::text("ERR timeout is out of range"))
+    let timeout = parse_timeout(call.arg(2))?.unwrap_or_default();
+    call.now.checked_add(timeout.as_millis() as i64).ok_or(CommandError::text("ERR timeout is out of range"))
 }

@@ -33,8 +33,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     } else {
         return Err(CommandError::Syntax);
     }
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 /// Ends the tracking of the connection.
@@ -172,8 +171,7 @@ pub(super) fn caching(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         (false, false) => return Err(CommandError::Syntax),
         _ => tracks.caching = true,
     }
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 /// The id of the connection to which a client's invalidations are redirected. 0 if they are not
@@ -193,15 +191,10 @@ pub(super) fn trackinginfo(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let flags = flags(call.session.tracks(), terms.as_deref());
     let reply = &mut *call.reply;
     reply.map(3);
-    reply.bulk(b"flags");
-    reply.set(flags.len());
+    reply.field("flags").set(flags.len());
     flags.iter().for_each(|flag| reply.bulk(flag.as_bytes()));
-    reply.bulk(b"redirect");
-    reply.integer(redirect_of(terms.as_deref()));
-    reply.bulk(b"prefixes");
-    let prefixes = terms.map(|terms| terms.prefixes).unwrap_or_default();
-    reply.array(prefixes.len());
-    prefixes.iter().for_each(|prefix| reply.bulk(prefix));
+    reply.field("redirect").integer(redirect_of(terms.as_deref()));
+    reply.field("prefixes").bulk_array(terms.map(|terms| terms.prefixes).unwrap_or_default());
     Ok(Flow::Continue)
 }
 

@@ -21,8 +21,7 @@ pub(super) fn get(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let limit = call.integer(3)?;
     let slot = slot.ok_or(INVALID)?;
     let keys = keys(call, slot, usize::try_from(limit).map_err(|_| INVALID)?);
-    call.reply.array(keys.len());
-    keys.iter().for_each(|key| call.reply.bulk(key));
+    call.reply.bulk_array(&keys);
     Ok(Flow::Continue)
 }
 

@@ -19,8 +19,7 @@ pub(super) fn write(layout: &Layout, reply: &mut Reply) {
             reply.integer(i64::from(last));
         }
         let replicas = replicas(layout, master, slots);
-        reply.bulk(b"nodes");
-        reply.array(1 + replicas.len());
+        reply.field("nodes").array(1 + replicas.len());
         write_node(layout, master, "master", true, reply);
         replicas.iter().for_each(|replica| write_node(layout, replica.node, "replica", replica.is_in_sync, reply));
     }
@@ -48,18 +47,12 @@ fn write_node(layout: &Layout, node: &TopologyNode, role: &str, is_in_sync: bool
         }
         MemberStatus::Up | MemberStatus::Leaving | MemberStatus::Draining | MemberStatus::Drained => "loading",
     };
-    let text = |reply: &mut Reply, name: &str, value: &str| {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
-    };
     reply.map(7);
-    text(reply, "id", node.id.as_str());
-    reply.bulk(b"port");
-    reply.integer(i64::from(layout.port(node)));
-    text(reply, "ip", &node.host);
-    text(reply, "endpoint", layout.endpoint(node));
-    text(reply, "role", role);
-    reply.bulk(b"replication-offset");
-    reply.integer(layout.offset(is_in_sync));
-    text(reply, "health", health);
+    reply.field("id").bulk(node.id.as_str().as_bytes());
+    reply.field("port").integer(i64::from(layout.port(node)));
+    reply.field("ip").bulk(node.host.as_bytes());
+    reply.field("endpoint").bulk(layout.endpoint(node).as_bytes());
+    reply.field("role").bulk(role.as_bytes());
+    reply.field("replication-offset").integer(layout.offset(is_in_sync));
+    reply.field("health").bulk(health.as_bytes());
 }

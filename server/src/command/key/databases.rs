@@ -1,5 +1,7 @@
 //! Commands about whole databases.
 
+use forebay_resp::Reply;
+
 use crate::base::error::CommandError;
 use crate::command::call::spec::{Categories, Flags, Merge, Spec};
 use crate::command::call::{Call, Flow};
@@ -99,15 +101,11 @@ fn flush(call: &mut Call<'_>, db: Option<u16>) -> Result<Flow, CommandError> {
         call.node.reclaimer.take_over(&mut garbage);
     }
     drop(garbage);
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn randomkey(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    match call.node.random_key(call.session.db, call.now) {
-        Some(key) => call.reply.bulk(&key),
-        None => call.reply.null(),
-    }
+    call.reply.optional(call.node.random_key(call.session.db, call.now).as_deref(), Reply::bulk);
     Ok(Flow::Continue)
 }
 
@@ -126,8 +124,7 @@ fn swapdb(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     }
     [first, second].into_iter().for_each(|db| wake_waiting(call, db));
     tracking::flushed(&call.node.tracking);
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 /// Wakes the requests that wait for a key of the database, if it has elements now.

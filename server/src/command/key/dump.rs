@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_origin::{KeyKind, shown_key};
 use forebay_rdb::{RdbError, RdbProblem, payload};
+use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace, LentEntry, ReadOptions, UnixMillis};
 
 use crate::base::budget;
@@ -87,10 +88,7 @@ struct RestoreOptions {
 }
 
 fn dump(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    match keyspace.read(&call.keys[0]) {
-        Some(value) => call.reply.bulk_shared(payload::of_value(value).into()),
-        None => call.reply.null(),
-    }
+    call.reply.optional(keyspace.read(&call.keys[0]).map(|value| payload::of_value(value).into()), Reply::bulk_shared);
     Ok(())
 }
 

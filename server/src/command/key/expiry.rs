@@ -8,14 +8,13 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::argument::expire_options::TimeForm;
 use crate::command::call::Call;
-use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::command::call::spec::{Categories, Flags, Load, Spec};
+use crate::command::key_specs::{READ_OUT, UPDATED};
 
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
 /// Deadlines apply to the cache only. An expired key is removed from the cache, and its row stays
 /// in the database.
 const FAST_WRITE: Flags = Flags::WRITE.union(Flags::FAST).union(Flags::CACHE_ONLY);
-const READ_OUT: &[KeySpec] = &[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))];
-const UPDATED: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::UPDATE))];
 /// A hint for clients: the replies to TTL and PTTL change with time. EXPIRETIME and PEXPIRETIME
 /// lack the hint, because a deadline does not change by itself.
 const CHANGING: &[&str] = &["nondeterministic_output"];
@@ -108,11 +107,8 @@ fn expire(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, form: TimeForm) -> R
         form.deadline(call.integer(2)?, call.now).ok_or(CommandError::InvalidExpire(call.command.full_name))?;
     let key = &call.keys[0];
     let admitted = known_deadline(keyspace, key)?.is_some_and(|current| condition.admits(deadline, current));
-    let changed = match admitted {
-        true if deadline <= call.now => keyspace.remove(key),
-        true => keyspace.set_deadline(key, Some(deadline)),
-        false => false,
-    };
+    let changed = admitted
+        && if deadline <= call.now { keyspace.remove(key) } else { keyspace.set_deadline(key, Some(deadline)) };
     call.reply.integer(i64::from(changed));
     Ok(())
 }

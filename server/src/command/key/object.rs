@@ -54,10 +54,7 @@ const fn about_a_key(name: &'static str) -> Spec {
 }
 
 fn encoding(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    match keyspace.peek(&call.keys[0]) {
-        Some(entry) => call.reply.bulk(entry.encoding().as_str().as_bytes()),
-        None => call.reply.null(),
-    }
+    call.reply.optional(keyspace.peek(&call.keys[0]), |reply, entry| reply.bulk(entry.encoding().as_str().as_bytes()));
     Ok(())
 }
 
@@ -88,10 +85,7 @@ fn idletime(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comm
 }
 
 fn refcount(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    match keyspace.peek(&call.keys[0]) {
-        Some(entry) => call.reply.integer(references(&entry)),
-        None => call.reply.null(),
-    }
+    call.reply.optional(keyspace.peek(&call.keys[0]), |reply, entry| reply.integer(references(&entry)));
     Ok(())
 }
 

@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use forebay_resp::Args;
+use forebay_resp::{Args, Reply};
 use forebay_store::{Keyspace, ValueRef};
 
 use crate::base::error::CommandError;
@@ -179,10 +179,7 @@ fn await_other_keys(call: &mut Call<'_>, options: &Options<'_>) {
 fn write(call: &mut Call<'_>, results: &[Option<Vec<u8>>]) {
     call.reply.array(results.len());
     for result in results {
-        match result {
-            Some(result) => call.reply.bulk(result),
-            None => call.reply.null(),
-        }
+        call.reply.optional(result.as_deref(), Reply::bulk);
     }
 }
 

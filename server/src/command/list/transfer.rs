@@ -55,15 +55,11 @@ pub(crate) fn transfer(
 }
 
 pub(super) fn lmpop(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let keys = call.number_of_keys(1)?;
-    let after_keys = 2 + keys;
-    let end = End::parse(call, after_keys)?;
-    let count = call.pop_count(after_keys + 1)?;
+    let (end, count) = call.pop_options(1, End::parse)?;
     for (number, key) in call.keys.iter().enumerate() {
-        if keyspace.read_list(key)?.is_none() {
-            continue;
+        if keyspace.read_list(key)?.is_some() {
+            return pop_key(call, keyspace, number, end, Some(count));
         }
-        return pop_key(call, keyspace, number, end, Some(count));
     }
     call.reply.null_array();
     Ok(())

@@ -186,12 +186,8 @@ fn describe(reply: &mut Reply, library: &Library, with_code: bool) {
     for function in &library.functions {
         reply.map(3);
         bulks(reply, ["name", &function.name, "description"]);
-        match &function.description {
-            Some(description) => reply.bulk(description),
-            None => reply.null(),
-        }
-        reply.bulk(b"flags");
-        reply.set(function.flags.names().count());
+        reply.optional(function.description.as_deref(), Reply::bulk);
+        reply.field("flags").set(function.flags.names().count());
         for name in function.flags.names() {
             reply.simple(name);
         }
@@ -214,20 +210,15 @@ fn stats(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         Some(function) => {
             reply.map(3);
             bulks(reply, [&b"name"[..], &function.request[1], b"command"]);
-            reply.array(function.request.len());
-            bulks(reply, &function.request);
-            reply.bulk(b"duration_ms");
-            reply.integer(function.began.elapsed().as_millis() as i64);
+            reply.bulk_array(&function.request);
+            reply.field("duration_ms").integer(function.began.elapsed().as_millis() as i64);
         }
     }
     let libraries = scripts.libraries.load();
-    reply.bulk(b"engines");
-    reply.map(1);
-    reply.bulk(b"LUA");
-    reply.map(2);
+    reply.field("engines").map(1);
+    reply.field("LUA").map(2);
     for (name, count) in [("libraries_count", libraries.all.len()), ("functions_count", libraries.functions())] {
-        reply.bulk(name.as_bytes());
-        reply.integer(count as i64);
+        reply.field(name).integer(count as i64);
     }
     Ok(Flow::Continue)
 }

@@ -17,7 +17,7 @@ use crate::command::acl::screen;
 use crate::command::blocking::{BlockingRequest, Phase};
 use crate::command::call::command::Command;
 use crate::command::call::spec::{Flags, Run};
-use crate::command::call::{Call, Flow, permission};
+use crate::command::call::{Call, Flow, KeyedRequest, permission};
 use crate::command::server::monitor;
 use crate::command::session::Session;
 use crate::command::statistics;
@@ -57,9 +57,11 @@ impl<'h, 's> ScriptHost<'h, 's> {
         node: &'h Node,
         session: &'h mut Session,
         keyspace: &'h mut Keyspace<'s>,
-        (command, args, declared): (&'static Command, Args<'h>, &'h [Key<'h>]),
-        (kind, flags): (ScriptKind, ScriptFlags),
+        request: KeyedRequest<'h>,
+        kind: ScriptKind,
+        flags: ScriptFlags,
     ) -> Self {
+        let KeyedRequest { command, args, keys: declared } = request;
         session.run.is_in_script = true;
         ScriptHost {
             db: session.db,
@@ -164,7 +166,7 @@ impl<'h, 's> ScriptHost<'h, 's> {
         let Self { node, command: outer, args: own, declared, .. } = *self;
         let (now, session) = (self.session.now, &mut *self.session);
         let mut call = Call { command: outer, args: own, keys: declared, session, reply, node, now };
-        call.run_admitted(self.keyspace, crate::command::call::KeyedRequest { command, args, keys })
+        call.run_admitted(self.keyspace, KeyedRequest { command, args, keys })
     }
 
     fn attempt(&mut self, args: Args<'_>, reply: &mut Reply) -> Result<(), CommandError> {

@@ -103,8 +103,7 @@ pub(super) fn kill(call: &mut Call<'_>, kind: ScriptKind) -> Result<Flow, Comman
     if !call.node.scripts.long.kill(kind)? {
         return Ok(hand_over(call, ScriptTask::Kill(kind)));
     }
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 /// True if a FLUSH has no option, or a valid one.
@@ -119,8 +118,7 @@ fn debug(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if !call.is(2, "NO") {
         return Err(CommandError::text("ERR Use SCRIPT DEBUG YES/SYNC/NO"));
     }
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn flush(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -143,8 +141,7 @@ fn compiled(call: &Call<'_>, source: &[u8]) -> Result<Arc<Script>, CommandError>
 
 fn flush_here(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     *call.node.scripts.cache.write() = ScriptCache::default();
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn get(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -165,6 +162,5 @@ fn put(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let origin = if call.is(2, "LOAD") { ScriptOrigin::Load } else { ScriptOrigin::Eval };
     let script = compiled(call, call.arg(3))?;
     call.node.scripts.cache.write().insert(script, origin);
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }

@@ -129,8 +129,7 @@ fn set(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         }
         call.node.pubsub.channels.set_classes(classes);
     }
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 /// Not an effect of the parameter, because undoing a refused CONFIG SET could not restore them.
@@ -199,8 +198,7 @@ fn reset_statistics(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.node.clients.reset_counters();
     call.node.reclaimer.reset();
     call.node.users.log.reset_counts();
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 /// Always fails. The configuration file belongs to the operator: it is TOML with comments and

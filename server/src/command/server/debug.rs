@@ -61,8 +61,8 @@ const fn takes(
 
 const SUBCOMMANDS: &[Subcommand] = &[
     takes("active-workers", 3, 3, active_workers),
-    takes("change-repl-id", 2, 2, nothing_to_do),
-    takes("dict-resizing", 3, 3, nothing_to_do),
+    takes("change-repl-id", 2, 2, |call| call.reply_ok()),
+    takes("dict-resizing", 3, 3, |call| call.reply_ok()),
     takes("digest", 2, 2, digest::digest),
     takes("digest-value", 2, usize::MAX, digest::digest_value),
     takes("error", 3, 3, error),
@@ -82,7 +82,7 @@ const SUBCOMMANDS: &[Subcommand] = &[
     takes("sdslen", 3, 3, inspect::string_lengths),
     takes("set-active-expire", 3, 3, |call| set_switch(call, |settings| &settings.active_expire, false)),
     takes("set-disable-deny-scripts", 3, 3, |call| set_switch(call, |settings| &settings.scripts_may_debug, false)),
-    takes("set-skip-checksum-validation", 3, 3, nothing_to_do),
+    takes("set-skip-checksum-validation", 3, 3, |call| call.reply_ok()),
     takes("sleep", 3, 3, sleep),
     takes("worker", 2, 2, worker),
 ];
@@ -141,26 +141,19 @@ fn explain(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     )
 }
 
-fn nothing_to_do(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    call.reply.ok();
-    Ok(Flow::Continue)
-}
-
 /// Switches a setting on if the argument is not 0, and off otherwise. With `inverted`, switches it
 /// off if the argument is not 0, and on otherwise.
 fn set_switch(call: &mut Call<'_>, switch: fn(&Settings) -> &AtomicBool, inverted: bool) -> Result<Flow, CommandError> {
     let on = call.integer(2).is_ok_and(|number| number != 0);
     switch(&call.node.settings).store(on != inverted, Relaxed);
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn active_workers(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if !call.node.packing.activate(usize::try_from(call.integer(2)?).unwrap_or_default()) {
         return Err(CommandError::text("ERR the node needs --threads, and the count must be between 1 and its value"));
     }
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn worker(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -179,8 +172,7 @@ fn fail(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let times =
         u32::try_from(call.integer(3)?).map_err(|_| CommandError::text("ERR the number of times is out of range"))?;
     forebay_tasks::inject(name, times);
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn guard(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -204,8 +196,7 @@ fn guard(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if let Some(member) = call.node.member() {
         member.replication.guards.set(guard, is_on);
     }
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn error(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -215,8 +206,7 @@ fn error(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 fn log(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     tracing::warn!(message = %call.text(2), "DEBUG LOG");
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn sleep(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -228,7 +218,7 @@ fn sleep(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 fn quicklist_packed_threshold(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     const MOST: u64 = 4 << 30;
     match parse_size(&call.text(2)) {
-        Some(0..MOST) => nothing_to_do(call),
+        Some(0..MOST) => call.reply_ok(),
         _ => Err(CommandError::text("ERR argument must be a memory value bigger than 1 and smaller than 4gb")),
     }
 }
@@ -238,7 +228,7 @@ fn reply_buffer(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         if !call.is(3, "never") && !call.is(3, "reset") {
             call.integer(3)?;
         }
-        return nothing_to_do(call);
+        return call.reply_ok();
     }
-    if call.is(2, "resizing") { nothing_to_do(call) } else { Err(call.subcommand_syntax()) }
+    if call.is(2, "resizing") { call.reply_ok() } else { Err(call.subcommand_syntax()) }
 }

@@ -146,7 +146,7 @@ impl Display for HumanSize {
 }
 
 /// `part` / `whole`, or 0 if `whole` is 0.
-fn ratio(part: u64, whole: u64) -> f64 {
+pub(super) fn ratio(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }
 

@@ -105,8 +105,7 @@ fn list(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         .filter(|command| !command.is_internal() && filter.admits(command))
         .map(|command| command.full_name)
         .collect();
-    call.reply.array(names.len());
-    names.into_iter().for_each(|name| call.reply.bulk(name.as_bytes()));
+    call.reply.bulk_array(&names);
     Ok(Flow::Continue)
 }
 

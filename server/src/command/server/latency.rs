@@ -160,10 +160,8 @@ fn distribution(call: &mut Call<'_>, totals: &CommandTotals) {
         })
         .collect();
     call.reply.map(2);
-    call.reply.bulk(b"calls");
-    call.reply.integer(totals.calls as i64);
-    call.reply.bulk(b"histogram_usec");
-    call.reply.map(filled.len());
+    call.reply.field("calls").integer(totals.calls as i64);
+    call.reply.field("histogram_usec").map(filled.len());
     for (below, calls) in filled {
         call.reply.integer(below as i64);
         call.reply.integer(calls as i64);

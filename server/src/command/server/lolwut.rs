@@ -3,10 +3,10 @@
 use crate::base::error::CommandError;
 use crate::command::call::{Call, Flow};
 
-/// The default and the maximum number of columns.
-const COLUMNS: (usize, usize) = (66, 160);
-/// The default and the maximum number of rows.
-const ROWS: (usize, usize) = (9, 40);
+const DEFAULT_COLUMNS: usize = 66;
+const MAX_COLUMNS: usize = 160;
+const DEFAULT_ROWS: usize = 9;
+const MAX_ROWS: usize = 40;
 
 /// The characters for water.
 const WAVES: [char; 6] = ['~', '~', '-', '~', '=', ' '];
@@ -14,15 +14,14 @@ const WAVES: [char; 6] = ['~', '~', '-', '~', '=', ' '];
 /// The requested version must be a number, and has no effect. In Redis, the version selects the
 /// motif, but Forebay has only one.
 pub(super) fn lolwut(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let arguments = match call.args.len() >= 3 && call.is(1, "version") {
-        true => {
-            call.integer(2)?;
-            3
-        }
-        false => 1,
+    let arguments = if call.args.len() >= 3 && call.is(1, "version") {
+        call.integer(2)?;
+        3
+    } else {
+        1
     };
-    let columns = size(call, arguments, COLUMNS);
-    let rows = size(call, arguments + 1, ROWS);
+    let columns = size(call, arguments, DEFAULT_COLUMNS, MAX_COLUMNS);
+    let rows = size(call, arguments + 1, DEFAULT_ROWS, MAX_ROWS);
     let art = draw(columns, rows, &mut rand::random::<u32>);
     let signed = format!("{art}\nForebay ver. {}\n", env!("CARGO_PKG_VERSION"));
     call.reply.verbatim("txt", signed.as_bytes());
@@ -31,10 +30,11 @@ pub(super) fn lolwut(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 /// Argument `at` as a size, within the limits. If it is missing or not a number, the default
 /// applies.
-fn size(call: &Call<'_>, at: usize, (default, most): (usize, usize)) -> usize {
-    match at < call.args.len() {
-        true => call.integer(at).map_or(default, |size| usize::try_from(size).unwrap_or(0).clamp(8, most)),
-        false => default,
+fn size(call: &Call<'_>, at: usize, default: usize, most: usize) -> usize {
+    if at < call.args.len() {
+        call.integer(at).map_or(default, |size| usize::try_from(size).unwrap_or(0).clamp(8, most))
+    } else {
+        default
     }
 }
 

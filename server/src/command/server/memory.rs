@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use forebay_store::Keyspace;
 
+use super::info::ratio;
 use crate::base::error::CommandError;
 use crate::base::memory;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
@@ -68,10 +69,7 @@ pub(crate) const TABLE: &[Spec] = &[Spec::new("memory", -2, Flags::empty(), Cate
 
 fn usage(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let samples = parse_samples(call)?;
-    match keyspace.peek(&call.keys[0]).map(|entry| entry.memory_usage(samples)) {
-        Some(bytes) => call.reply.integer(bytes as i64),
-        None => call.reply.null(),
-    }
+    call.reply.optional(keyspace.peek(&call.keys[0]), |reply, entry| reply.integer(entry.memory_usage(samples) as i64));
     Ok(())
 }
 
@@ -99,8 +97,7 @@ fn statistics(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let shares = figures.shares();
     reply.map(counts.len() + shares.len() + databases.len());
     for (name, bytes) in counts {
-        reply.bulk(name.as_bytes());
-        reply.integer(bytes);
+        reply.field(name).integer(bytes);
     }
     for db in databases {
         // Redis reports the memory of its hash tables here. Forebay has one table for keys, values
@@ -108,13 +105,11 @@ fn statistics(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         reply.bulk_text(format_args!("db.{db}"));
         reply.map(3);
         for name in ["overhead.hashtable.main", "overhead.hashtable.expires", "overhead.hashtable.slot-to-keys"] {
-            reply.bulk(name.as_bytes());
-            reply.integer(0);
+            reply.field(name).integer(0);
         }
     }
     for (name, share) in shares {
-        reply.bulk(name.as_bytes());
-        reply.double(share);
+        reply.field(name).double(share);
     }
     Ok(Flow::Continue)
 }
@@ -182,20 +177,16 @@ impl Figures {
     }
 
     fn shares(&self) -> Vec<(&'static str, f64)> {
-        let resident_times = share(self.resident, self.used);
+        let resident_times = ratio(self.resident, self.used);
         vec![
-            ("dataset.percentage", 100.0 * share(self.dataset(), self.used - self.startup)),
-            ("peak.percentage", 100.0 * share(self.used, self.peak)),
+            ("dataset.percentage", 100.0 * ratio(self.dataset(), self.used - self.startup)),
+            ("peak.percentage", 100.0 * ratio(self.used, self.peak)),
             ("allocator-fragmentation.ratio", 1.0),
             ("allocator-rss.ratio", resident_times),
             ("rss-overhead.ratio", 1.0),
             ("fragmentation", resident_times),
         ]
     }
-}
-
-fn share(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }
 
 /// MEMORY DOCTOR makes no diagnosis if fewer bytes than this are allocated, because the ratios
@@ -227,22 +218,22 @@ fn diagnose(figures: &Figures, limit: u64) -> String {
         // Writing to a string cannot fail.
         let _written = writeln!(findings, "* {text}");
     };
-    if limit > 0 && share(figures.used, limit) > NEARLY_FULL {
+    if limit > 0 && ratio(figures.used, limit) > NEARLY_FULL {
         find(format_args!(
             "{:.0} % of maxmemory is in use. At the limit, the server evicts entries, or refuses writes.",
-            100.0 * share(figures.used, limit)
+            100.0 * ratio(figures.used, limit)
         ));
     }
-    if share(figures.peak, figures.used) > HIGH_PEAK {
+    if ratio(figures.peak, figures.used) > HIGH_PEAK {
         find(format_args!(
             "The peak was {:.1} times the present usage. The system may not have all of that memory back yet.",
-            share(figures.peak, figures.used)
+            ratio(figures.peak, figures.used)
         ));
     }
-    if share(figures.resident, figures.used) > MUCH_RESIDENT {
+    if ratio(figures.resident, figures.used) > MUCH_RESIDENT {
         find(format_args!(
             "The process occupies {:.1} times the allocated memory. MEMORY PURGE may return some of it to the system.",
-            share(figures.resident, figures.used)
+            ratio(figures.resident, figures.used)
         ));
     }
     if findings.is_empty() { "No problems were found.\n".to_owned() } else { findings }
@@ -256,8 +247,7 @@ fn allocator_statistics(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 /// Starts to return empty memory pages to the system.
 fn purge(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.node.reclaimer.return_empty_pages();
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 #[cfg(test)]

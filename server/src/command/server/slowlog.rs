@@ -68,8 +68,7 @@ fn write_entry(call: &mut Call<'_>, entry: &SlowEntry) {
     reply.integer(entry.id as i64);
     reply.integer(entry.at);
     reply.integer(entry.micros as i64);
-    reply.array(entry.arguments.len());
-    entry.arguments.iter().for_each(|argument| reply.bulk(argument));
+    reply.bulk_array(&entry.arguments);
     reply.bulk(entry.peer.as_bytes());
     reply.bulk(entry.client_name.as_bytes());
 }
@@ -81,6 +80,5 @@ fn len(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 fn reset(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.node.telemetry.slowlog.clear();
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }

@@ -22,21 +22,21 @@ const INTERSECTION_COST: &str = "O(N*M), N being the size of the smallest set an
 const COST: &str = "O(N), N being the number of members in all sets";
 
 pub(crate) const TABLE: &[Spec] = &[
-    read("sdiff").on_keys(sdiff).docs(
+    read("sdiff").on_keys(|call, keyspace| reply_with(call, keyspace, subtract)).docs(
         "set",
         "1.0.0",
         COST,
         "Returns the members of the first set that no other set has.",
         "key [key ...]",
     ),
-    store("sdiffstore").on_keys(sdiffstore).docs(
+    store("sdiffstore").on_keys(|call, keyspace| store_result(call, keyspace, subtract)).docs(
         "set",
         "1.0.0",
         COST,
         "Stores the members of the first set that no other set has under another key.",
         "destination key [key ...]",
     ),
-    read("sinter").on_keys(sinter).docs(
+    read("sinter").on_keys(|call, keyspace| reply_with(call, keyspace, intersect)).docs(
         "set",
         "1.0.0",
         INTERSECTION_COST,
@@ -54,15 +54,21 @@ pub(crate) const TABLE: &[Spec] = &[
             "Returns the number of members that all sets have.",
             "numkeys key [key ...] [LIMIT limit]",
         ),
-    store("sinterstore").on_keys(sinterstore).docs(
+    store("sinterstore").on_keys(|call, keyspace| store_result(call, keyspace, intersect)).docs(
         "set",
         "1.0.0",
         INTERSECTION_COST,
         "Stores the members that all sets have under another key.",
         "destination key [key ...]",
     ),
-    read("sunion").on_keys(sunion).docs("set", "1.0.0", COST, "Returns the members of all sets.", "key [key ...]"),
-    store("sunionstore").on_keys(sunionstore).docs(
+    read("sunion").on_keys(|call, keyspace| reply_with(call, keyspace, unite)).docs(
+        "set",
+        "1.0.0",
+        COST,
+        "Returns the members of all sets.",
+        "key [key ...]",
+    ),
+    store("sunionstore").on_keys(|call, keyspace| store_result(call, keyspace, unite)).docs(
         "set",
         "1.0.0",
         COST,
@@ -82,30 +88,6 @@ const fn store(name: &'static str) -> Spec {
 /// Combines sets, of which `None` stands for a missing one. Calls a function with each member of
 /// the result, until that function returns false.
 type Combine = fn(&[Option<SetRef<'_>>], &mut dyn FnMut(SetMember<'_>) -> bool);
-
-fn sdiff(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    reply_with(call, keyspace, subtract)
-}
-
-fn sinter(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    reply_with(call, keyspace, intersect)
-}
-
-fn sunion(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    reply_with(call, keyspace, unite)
-}
-
-fn sdiffstore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    store_result(call, keyspace, subtract)
-}
-
-fn sinterstore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    store_result(call, keyspace, intersect)
-}
-
-fn sunionstore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    store_result(call, keyspace, unite)
-}
 
 fn sintercard(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let after_keys = 2 + call.number_of_keys(1)?;

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use forebay_store::{Key, Keyspace, SetRef, SortedSetRef, ValueRef};
 
-use super::scored_members::{Form, write_members};
+use super::scored_members::{Form, store_members, write_members};
 use crate::base::error::CommandError;
 use crate::command::argument::scores::parse_score;
 use crate::command::call::Call;
@@ -23,49 +23,49 @@ const INTERSECTION_COST: &str =
     "O(N*K)+O(M*log(M)), N being the size of the smallest set, K the number of sets and M the size of the result";
 
 pub(crate) const TABLE: &[Spec] = &[
-    read("zdiff").on_keys(zdiff).docs(
+    read("zdiff").on_keys(|call, keyspace| run(call, keyspace, Operation::Difference, Purpose::Reply)).docs(
         "sorted-set",
         "6.2.0",
         COST,
         "Returns the members of the first set that no other set has.",
         "numkeys key [key ...] [WITHSCORES]",
     ),
-    store("zdiffstore").on_keys(zdiffstore).docs(
+    store("zdiffstore").on_keys(|call, keyspace| run(call, keyspace, Operation::Difference, Purpose::Store)).docs(
         "sorted-set",
         "6.2.0",
         COST,
         "Stores the members of the first set that no other set has under another key.",
         "destination numkeys key [key ...]",
     ),
-    read("zinter").on_keys(zinter).docs(
+    read("zinter").on_keys(|call, keyspace| run(call, keyspace, Operation::Intersection, Purpose::Reply)).docs(
         "sorted-set",
         "6.2.0",
         INTERSECTION_COST,
         "Returns the members that all sets have.",
         "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>] [WITHSCORES]",
     ),
-    read("zintercard").on_keys(zintercard).docs(
+    read("zintercard").on_keys(|call, keyspace| run(call, keyspace, Operation::Intersection, Purpose::Count)).docs(
         "sorted-set",
         "7.0.0",
         INTERSECTION_COST,
         "Returns the number of members that all sets have.",
         "numkeys key [key ...] [LIMIT limit]",
     ),
-    store("zinterstore").on_keys(zinterstore).docs(
+    store("zinterstore").on_keys(|call, keyspace| run(call, keyspace, Operation::Intersection, Purpose::Store)).docs(
         "sorted-set",
         "2.0.0",
         INTERSECTION_COST,
         "Stores the members that all sets have under another key.",
         "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>]",
     ),
-    read("zunion").on_keys(zunion).docs(
+    read("zunion").on_keys(|call, keyspace| run(call, keyspace, Operation::Union, Purpose::Reply)).docs(
         "sorted-set",
         "6.2.0",
         COST,
         "Returns the members of all sets.",
         "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>] [WITHSCORES]",
     ),
-    store("zunionstore").on_keys(zunionstore).docs(
+    store("zunionstore").on_keys(|call, keyspace| run(call, keyspace, Operation::Union, Purpose::Store)).docs(
         "sorted-set",
         "2.0.0",
         COST,
@@ -155,34 +155,6 @@ impl Options {
     }
 }
 
-fn zdiff(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    run(call, keyspace, Operation::Difference, Purpose::Reply)
-}
-
-fn zdiffstore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    run(call, keyspace, Operation::Difference, Purpose::Store)
-}
-
-fn zinter(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    run(call, keyspace, Operation::Intersection, Purpose::Reply)
-}
-
-fn zintercard(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    run(call, keyspace, Operation::Intersection, Purpose::Count)
-}
-
-fn zinterstore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    run(call, keyspace, Operation::Intersection, Purpose::Store)
-}
-
-fn zunion(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    run(call, keyspace, Operation::Union, Purpose::Reply)
-}
-
-fn zunionstore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    run(call, keyspace, Operation::Union, Purpose::Store)
-}
-
 fn run(
     call: &mut Call<'_>,
     keyspace: &mut Keyspace<'_>,
@@ -216,15 +188,7 @@ fn run(
             let form = if options.with_scores { Form::WithScores } else { Form::Members };
             write_members(call, result.len(), result.iter().map(|(member, score)| (&member[..], *score)), form);
         }
-        [destination, ..] => {
-            keyspace.remove(destination);
-            keyspace.update_sorted_set(destination, true, |set| {
-                result.iter().for_each(|(member, score)| {
-                    set.insert(member, *score);
-                })
-            })?;
-            call.reply.integer(result.len() as i64);
-        }
+        [destination, ..] => store_members(call, keyspace, destination, &result)?,
     }
     Ok(())
 }

@@ -65,11 +65,13 @@ impl Bounds {
             Bounds::Ranks(range) => return range.elements(set.len()),
             Bounds::Scores(lower, upper) => (
                 set.partition_point(|_, score| score < lower.value || (lower.is_excluded && score == lower.value)),
-                match upper.is_excluded {
+                if upper.is_excluded {
+                    set.partition_point(|_, score| score < upper.value)
+                } else if upper.value == f64::INFINITY {
                     // Skip the search for +inf, because it would scan a small set completely.
-                    false if upper.value == f64::INFINITY => set.len(),
-                    false => set.partition_point(|_, score| score <= upper.value),
-                    true => set.partition_point(|_, score| score < upper.value),
+                    set.len()
+                } else {
+                    set.partition_point(|_, score| score <= upper.value)
                 },
             ),
             Bounds::Members(lower, upper) => (

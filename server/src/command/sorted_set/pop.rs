@@ -76,9 +76,7 @@ fn pop(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, end: End) -> Result<(),
 }
 
 pub(super) fn zmpop(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let after_keys = 2 + call.number_of_keys(1)?;
-    let end = End::parse(call, after_keys)?;
-    let count = call.pop_count(after_keys + 1)?;
+    let (end, count) = call.pop_options(1, End::parse)?;
     for (number, key) in call.keys.iter().enumerate() {
         if keyspace.read_sorted_set(key)?.is_some() {
             return pop_key(call, keyspace, number, end, Some(count));

@@ -5,31 +5,29 @@ use std::ops::Range;
 use forebay_store::{Keyspace, SortedSetRef};
 
 use super::bounds::{Bounds, Order};
-use super::scored_members::{Form, write_members};
+use super::scored_members::{Form, store_members, write_members};
 use crate::base::error::CommandError;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::command::key_specs::{DELETED_FROM, READ_OUT};
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = READ.union(Flags::FAST);
 const WRITE: Flags = Flags::WRITE;
-
-const READ_OUT: &[KeySpec] = &[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))];
-const DELETED_FROM: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::DELETE))];
 
 const COST: &str = "O(log(N)+M), N being the size of the set and M the number of members returned";
 const REMOVAL_COST: &str = "O(M*log(N)), N being the size of the set and M the number of members removed";
 const COUNT_COST: &str = "O(log(N)), N being the size of the set";
 
 pub(crate) const TABLE: &[Spec] = &[
-    count("zcount").on_keys(zcount).docs(
+    count("zcount").on_keys(|call, keyspace| count_within(call, keyspace, Order::Score)).docs(
         "sorted-set",
         "2.0.0",
         COUNT_COST,
         "Returns the number of members with scores in a range.",
         "key min max",
     ),
-    count("zlexcount").on_keys(zlexcount).docs(
+    count("zlexcount").on_keys(|call, keyspace| count_within(call, keyspace, Order::Member)).docs(
         "sorted-set",
         "2.8.9",
         COUNT_COST,
@@ -68,21 +66,21 @@ pub(crate) const TABLE: &[Spec] = &[
             "Stores a range of members under another key.",
             "dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
         ),
-    remove("zremrangebylex").on_keys(zremrangebylex).docs(
+    remove("zremrangebylex").on_keys(|call, keyspace| remove_within(call, keyspace, Order::Member)).docs(
         "sorted-set",
         "2.8.9",
         REMOVAL_COST,
         "Removes the members between two members. All scores must be equal.",
         "key min max",
     ),
-    remove("zremrangebyrank").on_keys(zremrangebyrank).docs(
+    remove("zremrangebyrank").on_keys(|call, keyspace| remove_within(call, keyspace, Order::Rank)).docs(
         "sorted-set",
         "2.0.0",
         REMOVAL_COST,
         "Removes the members in a range of ranks.",
         "key start stop",
     ),
-    remove("zremrangebyscore").on_keys(zremrangebyscore).docs(
+    remove("zremrangebyscore").on_keys(|call, keyspace| remove_within(call, keyspace, Order::Score)).docs(
         "sorted-set",
         "1.2.0",
         REMOVAL_COST,
@@ -188,9 +186,10 @@ impl Selection {
         };
         let skipped = usize::try_from(skipped).unwrap_or(usize::MAX).min(ranks.len());
         let count = usize::try_from(most).unwrap_or(usize::MAX).min(ranks.len() - skipped);
-        match self.is_reversed {
-            false => ranks.start + skipped..ranks.start + skipped + count,
-            true => ranks.end - skipped - count..ranks.end - skipped,
+        if self.is_reversed {
+            ranks.end - skipped - count..ranks.end - skipped
+        } else {
+            ranks.start + skipped..ranks.start + skipped + count
         }
     }
 }
@@ -233,9 +232,10 @@ fn reply_with(
     let ranks = selection.ranks(set);
     let (count, members) = (ranks.len(), set.range(ranks));
     let form = if selection.with_scores { Form::WithScores } else { Form::Members };
-    match selection.is_reversed {
-        false => write_members(call, count, members, form),
-        true => write_members(call, count, members.rev(), form),
+    if selection.is_reversed {
+        write_members(call, count, members.rev(), form);
+    } else {
+        write_members(call, count, members, form);
     }
     Ok(())
 }
@@ -247,22 +247,7 @@ fn zrangestore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), C
         None => Vec::new(),
         Some(set) => set.range(selection.ranks(set)).map(|(member, score)| (member.to_vec(), score)).collect(),
     };
-    keyspace.remove(destination);
-    keyspace.update_sorted_set(destination, true, |set| {
-        selected.iter().for_each(|(member, score)| {
-            set.insert(member, *score);
-        })
-    })?;
-    call.reply.integer(selected.len() as i64);
-    Ok(())
-}
-
-fn zcount(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    count_within(call, keyspace, Order::Score)
-}
-
-fn zlexcount(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    count_within(call, keyspace, Order::Member)
+    store_members(call, keyspace, destination, &selected)
 }
 
 fn count_within(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, order: Order) -> Result<(), CommandError> {
@@ -270,18 +255,6 @@ fn count_within(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, order: Order) 
     let count = keyspace.read_sorted_set(&call.keys[0])?.map_or(0, |set| bounds.ranks(set).len());
     call.reply.integer(count as i64);
     Ok(())
-}
-
-fn zremrangebyrank(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    remove_within(call, keyspace, Order::Rank)
-}
-
-fn zremrangebyscore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    remove_within(call, keyspace, Order::Score)
-}
-
-fn zremrangebylex(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    remove_within(call, keyspace, Order::Member)
 }
 
 fn remove_within(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, order: Order) -> Result<(), CommandError> {

@@ -1,7 +1,9 @@
 //! Writes members of sorted sets, with or without their scores.
 
 use forebay_resp::Protocol;
+use forebay_store::{Key, Keyspace};
 
+use crate::base::error::CommandError;
 use crate::command::call::Call;
 
 /// The form in which members are returned.
@@ -44,4 +46,22 @@ pub(super) fn write_members<'m>(
             call.reply.double(score);
         }
     }
+}
+
+/// Replaces the value of `destination` with a sorted set of these members, and replies with their
+/// number.
+pub(super) fn store_members(
+    call: &mut Call<'_>,
+    keyspace: &mut Keyspace<'_>,
+    destination: &Key<'_>,
+    members: &[(Vec<u8>, f64)],
+) -> Result<(), CommandError> {
+    keyspace.remove(destination);
+    keyspace.update_sorted_set(destination, true, |set| {
+        for (member, score) in members {
+            set.insert(member, *score);
+        }
+    })?;
+    call.reply.integer(members.len() as i64);
+    Ok(())
 }

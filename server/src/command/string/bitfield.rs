@@ -232,9 +232,6 @@ impl Operation {
         if let Some(new) = new.filter(|new| *new != old) {
             self.integer_type.write(string.as_mut_slice(), self.at, new);
         }
-        match answer {
-            Some(answer) => reply.integer(answer),
-            None => reply.null(),
-        }
+        reply.optional(answer, Reply::integer);
     }
 }

@@ -53,9 +53,10 @@ impl Options {
                 _ => return Err(CommandError::Syntax),
             }
         }
-        match options.length && options.positions {
-            true => Err(CommandError::text("ERR If you want both the length and indexes, please just use IDX.")),
-            false => Ok(options),
+        if options.length && options.positions {
+            Err(CommandError::text("ERR If you want both the length and indexes, please just use IDX."))
+        } else {
+            Ok(options)
         }
     }
 }
@@ -144,10 +145,8 @@ impl<'s> Lengths<'s> {
         for (row, byte) in left.iter().enumerate() {
             let (above, below) = table[row * width..].split_at_mut(width);
             for (column, other) in right.iter().enumerate() {
-                below[column + 1] = match byte == other {
-                    true => above[column] + 1,
-                    false => above[column + 1].max(below[column]),
-                };
+                below[column + 1] =
+                    if byte == other { above[column] + 1 } else { above[column + 1].max(below[column]) };
             }
         }
         Ok(Lengths { left, right, table })

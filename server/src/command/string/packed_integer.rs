@@ -92,9 +92,10 @@ impl IntegerType {
     /// The integer in the lowest bits.
     fn of_low_bits(self, bits: u128) -> i64 {
         let aligned = (bits << (u128::BITS - self.bits)) as i128;
-        match self.signed {
-            true => (aligned >> (u128::BITS - self.bits)) as i64,
-            false => (aligned as u128 >> (u128::BITS - self.bits)) as i64,
+        if self.signed {
+            (aligned >> (u128::BITS - self.bits)) as i64
+        } else {
+            (aligned as u128 >> (u128::BITS - self.bits)) as i64
         }
     }
 

@@ -161,14 +161,13 @@ fn is_operand(node: &SyntaxNode) -> bool {
 
 /// A token with the arguments that follow it.
 fn with_token(token: &'static str, operands: Vec<Argument>) -> Argument {
-    match operands.is_empty() {
-        true => Argument { token: Some(token), ..Argument::new(&token.to_lowercase(), Kind::PureToken) },
-        false => {
-            let inner = joined(operands);
-            let is_group = matches!(inner.kind, Kind::OneOf | Kind::Block);
-            let name = if is_group { token.to_lowercase() } else { inner.name.clone() };
-            Argument { name, token: Some(token), ..inner }
-        }
+    if operands.is_empty() {
+        Argument { token: Some(token), ..Argument::new(&token.to_lowercase(), Kind::PureToken) }
+    } else {
+        let inner = joined(operands);
+        let is_group = matches!(inner.kind, Kind::OneOf | Kind::Block);
+        let name = if is_group { token.to_lowercase() } else { inner.name.clone() };
+        Argument { name, token: Some(token), ..inner }
     }
 }
 

@@ -93,10 +93,11 @@ impl<'t> PackedTransaction<'t> {
             // A script checks its own writes.
             let is_written = |uses: KeyUse| !uses.contains(KeyUse::RO) && !queued.is_script();
             let mut add = |(at, uses): (usize, KeyUse)| _ = packed.add_key(queued.counted[1 + at], is_written(uses));
-            match queued.command.has_one_key {
-                true => add((1, spec.use_of(&spec.keys[0], args, 1))),
+            if queued.command.has_one_key {
+                add((1, spec.use_of(&spec.keys[0], args, 1)));
+            } else {
                 // If the number of keys is invalid, the command returns the error itself.
-                false => spec.key_uses(args).unwrap_or_default().into_iter().for_each(add),
+                spec.key_uses(args).unwrap_or_default().into_iter().for_each(add);
             }
         }
         for key in watched {

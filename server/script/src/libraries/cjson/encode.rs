@@ -113,10 +113,13 @@ impl Encoder<'_> {
             (highest, values) = (highest.max(index as usize), values + 1);
         }
         let JsonSettings { sparse_ratio, sparse_safe, converts_sparse, .. } = self.settings;
-        match sparse_ratio > 0 && highest > values.saturating_mul(sparse_ratio).max(sparse_safe) {
-            true if converts_sparse => Ok(0),
-            true => Err(self.refusal("table", "excessively sparse array")),
-            false => Ok(highest),
+        let is_sparse = sparse_ratio > 0 && highest > values.saturating_mul(sparse_ratio).max(sparse_safe);
+        if !is_sparse {
+            Ok(highest)
+        } else if converts_sparse {
+            Ok(0)
+        } else {
+            Err(self.refusal("table", "excessively sparse array"))
         }
     }
 

@@ -22,17 +22,21 @@ pub(super) fn parse(text: &[u8]) -> Option<LongDouble> {
     if text.len() > LONGEST_TEXT {
         return None;
     }
-    let (negative, unsigned) = match text {
-        [b'-', unsigned @ ..] => (true, unsigned),
-        [b'+', unsigned @ ..] => (false, unsigned),
-        unsigned => (false, unsigned),
-    };
+    let (negative, unsigned) = split_sign(text);
     let magnitude = match unsigned {
         [b'0', b'x' | b'X', digits @ ..] => hexadecimal(digits)?,
         word if is_infinity(word) => Magnitude::Infinite,
         digits => decimal(digits)?,
     };
     Some(LongDouble { negative, magnitude })
+}
+
+/// True for a minus sign, and the text after the sign.
+fn split_sign(text: &[u8]) -> (bool, &[u8]) {
+    match text {
+        [b'-', unsigned @ ..] => (true, unsigned),
+        [b'+', unsigned @ ..] | unsigned => (false, unsigned),
+    }
 }
 
 fn is_infinity(word: &[u8]) -> bool {
@@ -136,11 +140,7 @@ fn split_exponent(text: &[u8], mark: u8) -> Option<(&[u8], i64)> {
     let Some(at) = text.iter().position(|byte| byte.eq_ignore_ascii_case(&mark)) else {
         return Some((text, 0));
     };
-    let (negative, digits) = match &text[at + 1..] {
-        [b'-', digits @ ..] => (true, digits),
-        [b'+', digits @ ..] => (false, digits),
-        digits => (false, digits),
-    };
+    let (negative, digits) = split_sign(&text[at + 1..]);
     if digits.is_empty() {
         return None;
     }

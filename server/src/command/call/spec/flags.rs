@@ -97,7 +97,8 @@ bitflags::bitflags! {
 
 bitflags::bitflags! {
     /// Redis' ACL categories. A row has only those that do not follow from its [`Flags`], and
-    /// [`acl_categories`](super::Spec::acl_categories) adds the others.
+    /// [`acl_categories`](super::Spec::acl_categories) adds the others. Clients see the names of
+    /// these constants, in lower case and in this order.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Categories: u32 {
         const KEYSPACE = 1 << 0;

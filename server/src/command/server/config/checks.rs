@@ -102,9 +102,10 @@ pub(super) fn oom_scores(text: &str) -> Result<String, Refusal> {
     if words.len() != 3 {
         return Err(Refusal::Because("wrong number of arguments"));
     }
-    match words.iter().all(|word| matches!(word.parse(), Ok(-2000..=2000))) {
-        true => Ok(words.join(" ")),
-        false => Err(Refusal::Because("Invalid oom-score-adj-values, elements must be between -2000 and 2000.")),
+    if words.iter().all(|word| matches!(word.parse(), Ok(-2000..=2000))) {
+        Ok(words.join(" "))
+    } else {
+        Err(Refusal::Because("Invalid oom-score-adj-values, elements must be between -2000 and 2000."))
     }
 }
 

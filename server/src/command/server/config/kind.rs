@@ -35,19 +35,24 @@ pub(super) enum Value {
 }
 
 /// The reason why a value is refused. If Redis refuses the value, too, the text is the same.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
+    #[error("argument must be 'yes' or 'no'")]
     NotYesOrNo,
+    #[error("argument couldn't be parsed into an integer")]
     NotAnInteger,
+    #[error("argument must be a memory value")]
     NotASize,
+    #[error("argument must be a memory or percent value")]
     NotASizeOrShare,
-    ShareAbove(u64),
-    Outside {
-        least: String,
-        most: String,
-    },
+    #[error("percentage argument must be less or equal to 100")]
+    ShareTooLarge,
+    #[error("argument must be between {least} and {most} inclusive")]
+    Outside { least: String, most: String },
+    #[error("argument(s) must be one of the following: {}", .0.join(", "))]
     NotOneOf(&'static [&'static str]),
     /// Any other reason.
+    #[error("{0}")]
     Because(&'static str),
 }
 
@@ -89,16 +94,17 @@ fn parse_size_or_share(text: &str) -> Result<String, Refusal> {
         None => parse_size(text).map(|bytes| bytes.to_string()).ok_or(Refusal::NotASizeOrShare),
         Some(share) => match share.parse::<u64>() {
             Ok(0..=100) => Ok(text.to_owned()),
-            Ok(_) => Err(Refusal::ShareAbove(100)),
+            Ok(_) => Err(Refusal::ShareTooLarge),
             Err(_) => Err(Refusal::NotASizeOrShare),
         },
     }
 }
 
 fn within<T: PartialOrd + ToString>(number: T, least: T, most: T) -> Result<T, Refusal> {
-    match number >= least && number <= most {
-        true => Ok(number),
-        false => Err(Refusal::Outside { least: least.to_string(), most: most.to_string() }),
+    if number >= least && number <= most {
+        Ok(number)
+    } else {
+        Err(Refusal::Outside { least: least.to_string(), most: most.to_string() })
     }
 }
 
@@ -111,21 +117,6 @@ impl std::fmt::Display for Value {
             Value::Integer(number) => write!(f, "{number}"),
             Value::Size(bytes) => write!(f, "{bytes}"),
             Value::Text(text) => f.write_str(text),
-        }
-    }
-}
-
-impl std::fmt::Display for Refusal {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Refusal::NotYesOrNo => f.write_str("argument must be 'yes' or 'no'"),
-            Refusal::NotAnInteger => f.write_str("argument couldn't be parsed into an integer"),
-            Refusal::NotASize => f.write_str("argument must be a memory value"),
-            Refusal::NotASizeOrShare => f.write_str("argument must be a memory or percent value"),
-            Refusal::ShareAbove(most) => write!(f, "percentage argument must be less or equal to {most}"),
-            Refusal::Outside { least, most } => write!(f, "argument must be between {least} and {most} inclusive"),
-            Refusal::NotOneOf(words) => write!(f, "argument(s) must be one of the following: {}", words.join(", ")),
-            Refusal::Because(reason) => f.write_str(reason),
         }
     }
 }

@@ -5,6 +5,7 @@ use forebay_store::{EntryRef, ValueRef};
 use sha2::{Digest, Sha256};
 
 use crate::base::error::CommandError;
+use crate::command::acl::rules::hexadecimal;
 use crate::command::call::{Call, Flow};
 
 /// The number of bytes in a signature. Redis' signatures, made by SHA-1, have the same length.
@@ -85,8 +86,4 @@ fn shorten(hasher: Sha256) -> Signature {
 /// would cancel each other out, but no key or field occurs twice.
 fn merge(into: &mut Signature, other: Signature) {
     into.iter_mut().zip(other).for_each(|(byte, other)| *byte ^= other);
-}
-
-fn hexadecimal(signature: &Signature) -> String {
-    signature.iter().map(|byte| format!("{byte:02x}")).collect()
 }

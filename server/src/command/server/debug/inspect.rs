@@ -39,10 +39,10 @@ pub(super) fn string_lengths(call: &mut Call<'_>) -> Result<Flow, CommandError> 
 }
 
 pub(super) fn listpack(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    match with_entry(call, |entry| entry.encoding() == Encoding::Compact)? {
-        true => call.reply.simple("The value is compact"),
-        false => return Err(CommandError::text("ERR Not a listpack encoded object.")),
+    if !with_entry(call, |entry| entry.encoding() == Encoding::Compact)? {
+        return Err(CommandError::text("ERR Not a listpack encoded object."));
     }
+    call.reply.simple("The value is compact");
     Ok(Flow::Continue)
 }
 

@@ -16,8 +16,7 @@ pub(super) fn populate(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         }
         add(call, format!("{prefix}:{number}").as_bytes(), &value);
     }
-    call.reply.ok();
-    Ok(Flow::Continue)
+    call.reply_ok()
 }
 
 fn add(call: &Call<'_>, key: &[u8], value: &[u8]) {

@@ -28,30 +28,6 @@ const FLAGS: &[(Flags, &str)] = &[
     (Flags::ALLOW_BUSY, "allow_busy"),
 ];
 
-pub(crate) const CATEGORIES: &[(Categories, &str)] = &[
-    (Categories::KEYSPACE, "keyspace"),
-    (Categories::READ, "read"),
-    (Categories::WRITE, "write"),
-    (Categories::SET, "set"),
-    (Categories::SORTEDSET, "sortedset"),
-    (Categories::LIST, "list"),
-    (Categories::HASH, "hash"),
-    (Categories::STRING, "string"),
-    (Categories::BITMAP, "bitmap"),
-    (Categories::HYPERLOGLOG, "hyperloglog"),
-    (Categories::GEO, "geo"),
-    (Categories::STREAM, "stream"),
-    (Categories::PUBSUB, "pubsub"),
-    (Categories::ADMIN, "admin"),
-    (Categories::FAST, "fast"),
-    (Categories::SLOW, "slow"),
-    (Categories::BLOCKING, "blocking"),
-    (Categories::DANGEROUS, "dangerous"),
-    (Categories::CONNECTION, "connection"),
-    (Categories::TRANSACTION, "transaction"),
-    (Categories::SCRIPTING, "scripting"),
-];
-
 const KEY_USES: &[(KeyUse, &str)] = &[
     (KeyUse::RO, "RO"),
     (KeyUse::RW, "RW"),
@@ -68,7 +44,12 @@ const KEY_USES: &[(KeyUse, &str)] = &[
 
 /// The ACL category with this name, in upper or lower case.
 pub(crate) fn category(name: &[u8]) -> Option<Categories> {
-    CATEGORIES.iter().find(|(_, known)| known.as_bytes().eq_ignore_ascii_case(name)).map(|(category, _)| *category)
+    Categories::from_name(&str::from_utf8(name).ok()?.to_ascii_uppercase())
+}
+
+/// The names that clients use for these categories: those of the constants, in lower case.
+pub(crate) fn category_names(categories: Categories) -> impl Iterator<Item = String> {
+    categories.iter_names().map(|(name, _)| name.to_ascii_lowercase())
 }
 
 /// Writes all details of a command.
@@ -83,11 +64,7 @@ pub(super) fn describe(reply: &mut Reply, command: &Command) {
         FLAGS.iter().filter(|(flag, _)| spec.public_flags().contains(*flag)).map(|(_, word)| (*word).to_owned()),
     );
     [first, last, step].into_iter().for_each(|number| reply.integer(number));
-    let categories = spec.listed_categories();
-    statuses(
-        reply,
-        CATEGORIES.iter().filter(|(category, _)| categories.contains(*category)).map(|(_, word)| format!("@{word}")),
-    );
+    statuses(reply, category_names(spec.listed_categories()).map(|name| format!("@{name}")));
     reply.set(spec.tips.len());
     spec.tips.iter().for_each(|tip| reply.bulk(tip.as_bytes()));
     reply.set(spec.keys.len());
@@ -114,7 +91,7 @@ pub(super) fn statuses(reply: &mut Reply, words: impl Iterator<Item = String>) {
 fn key_spec(reply: &mut Reply, keys: &KeySpec) {
     reply.map(3 + usize::from(keys.notes.is_some()));
     if let Some(notes) = keys.notes {
-        text(reply, "notes", notes);
+        reply.field("notes").bulk(notes.as_bytes());
     }
     reply.bulk(b"flags");
     key_uses(reply, keys.uses);
@@ -131,13 +108,12 @@ fn begin(reply: &mut Reply, begin: Begin) {
     match begin {
         Begin::Keyword { word, from, .. } => {
             typed(reply, "keyword", 2);
-            reply.bulk(b"keyword");
-            reply.bulk(word.as_bytes());
-            number(reply, "startfrom", i64::from(from));
+            reply.field("keyword").bulk(word.as_bytes());
+            reply.field("startfrom").integer(i64::from(from));
         }
         Begin::Index(index) => {
             typed(reply, "index", 1);
-            number(reply, "index", i64::from(index));
+            reply.field("index").integer(i64::from(index));
         }
         Begin::Search(_) => typed(reply, "unknown", 0),
     }
@@ -147,15 +123,15 @@ fn find(reply: &mut Reply, find: Find) {
     match find {
         Find::Range { last, step, limit } => {
             typed(reply, "range", 3);
-            number(reply, "lastkey", i64::from(last));
-            number(reply, "keystep", i64::from(step));
-            number(reply, "limit", i64::from(limit));
+            reply.field("lastkey").integer(i64::from(last));
+            reply.field("keystep").integer(i64::from(step));
+            reply.field("limit").integer(i64::from(limit));
         }
         Find::Count { at, first, step } => {
             typed(reply, "keynum", 3);
-            number(reply, "keynumidx", i64::from(at));
-            number(reply, "firstkey", i64::from(first));
-            number(reply, "keystep", i64::from(step));
+            reply.field("keynumidx").integer(i64::from(at));
+            reply.field("firstkey").integer(i64::from(first));
+            reply.field("keystep").integer(i64::from(step));
         }
     }
 }
@@ -164,17 +140,6 @@ fn find(reply: &mut Reply, find: Find) {
 /// writes.
 fn typed(reply: &mut Reply, kind: &str, fields: usize) {
     reply.map(2);
-    text(reply, "type", kind);
-    reply.bulk(b"spec");
-    reply.map(fields);
-}
-
-pub(super) fn text(reply: &mut Reply, name: &str, value: &str) {
-    reply.bulk(name.as_bytes());
-    reply.bulk(value.as_bytes());
-}
-
-pub(super) fn number(reply: &mut Reply, name: &str, value: i64) {
-    reply.bulk(name.as_bytes());
-    reply.integer(value);
+    reply.field("type").bulk(kind.as_bytes());
+    reply.field("spec").map(fields);
 }

@@ -2,7 +2,7 @@
 
 use forebay_resp::Reply;
 
-use super::describe::{number, statuses, text};
+use super::describe::statuses;
 use crate::base::error::CommandError;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
@@ -38,19 +38,19 @@ fn document(reply: &mut Reply, command: &Command) {
         [!spec.complexity.is_empty(), !doc_flags.is_empty(), !arguments.is_empty(), !command.subcommands.is_empty()];
     let deprecation = 2 * usize::from(spec.deprecated.is_some());
     reply.map(3 + deprecation + optional.into_iter().filter(|there| *there).count());
-    text(reply, "summary", spec.summary);
-    text(reply, "since", spec.since);
-    text(reply, "group", spec.group);
+    reply.field("summary").bulk(spec.summary.as_bytes());
+    reply.field("since").bulk(spec.since.as_bytes());
+    reply.field("group").bulk(spec.group.as_bytes());
     if !spec.complexity.is_empty() {
-        text(reply, "complexity", spec.complexity);
+        reply.field("complexity").bulk(spec.complexity.as_bytes());
     }
     if !doc_flags.is_empty() {
         reply.bulk(b"doc_flags");
         statuses(reply, doc_flags.into_iter());
     }
     if let Some(deprecated) = spec.deprecated {
-        text(reply, "deprecated_since", deprecated.since);
-        text(reply, "replaced_by", deprecated.replaced_by);
+        reply.field("deprecated_since").bulk(deprecated.since.as_bytes());
+        reply.field("replaced_by").bulk(deprecated.replaced_by.as_bytes());
     }
     if !arguments.is_empty() {
         reply.bulk(b"arguments");
@@ -58,8 +58,7 @@ fn document(reply: &mut Reply, command: &Command) {
         tree(reply, &arguments, &mut keys);
     }
     if !command.subcommands.is_empty() {
-        reply.bulk(b"subcommands");
-        reply.map(command.subcommands.len());
+        reply.field("subcommands").map(command.subcommands.len());
         command.subcommands.iter().for_each(|subcommand| named(reply, subcommand));
     }
 }
@@ -100,16 +99,16 @@ fn one(reply: &mut Reply, argument: &Argument, keys: &mut KeySpecs) {
     // Three fields are always there: `name`, `type`, and `arguments` for a group or `display_text`
     // for any other argument.
     reply.map(3 + parts.into_iter().filter(|there| *there).count());
-    text(reply, "name", &argument.name);
-    text(reply, "type", argument.kind.as_str());
+    reply.field("name").bulk(argument.name.as_bytes());
+    reply.field("type").bulk(argument.kind.as_str().as_bytes());
     if !is_group {
-        text(reply, "display_text", &argument.name);
+        reply.field("display_text").bulk(argument.name.as_bytes());
     }
     if let Some(index) = key_spec {
-        number(reply, "key_spec_index", index);
+        reply.field("key_spec_index").integer(index);
     }
     if let Some(token) = argument.token {
-        text(reply, "token", token);
+        reply.field("token").bulk(token.as_bytes());
     }
     if !flags.is_empty() {
         reply.bulk(b"flags");

@@ -19,12 +19,11 @@ fn advice(event: &str) -> &'static str {
 /// The report on all events. `is_on` is true if spikes are recorded now.
 pub(super) fn report(events: &[(&'static str, LatencyEvent)], is_on: bool) -> String {
     if events.is_empty() {
-        return match is_on {
-            true => "No spikes were recorded since the start or the last LATENCY RESET.\n".to_owned(),
-            false => {
-                "Spikes are not recorded. CONFIG SET latency-monitor-threshold <milliseconds> starts recording them.\n"
-                    .to_owned()
-            }
+        return if is_on {
+            "No spikes were recorded since the start or the last LATENCY RESET.\n".to_owned()
+        } else {
+            "Spikes are not recorded. CONFIG SET latency-monitor-threshold <milliseconds> starts recording them.\n"
+                .to_owned()
         };
     }
     let described =

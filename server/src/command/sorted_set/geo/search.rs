@@ -1,7 +1,7 @@
 //! Finds the members in an area, and returns or stores them.
 
 use forebay_resp::Reply;
-use forebay_store::{Key, Keyspace, SortedSetRef};
+use forebay_store::{Keyspace, SortedSetRef};
 
 use super::area::Area;
 use super::grid::Point;
@@ -9,6 +9,7 @@ use super::query::{Dialect, Order, Query, StoredScore};
 use super::{write_distance, write_point};
 use crate::base::error::CommandError;
 use crate::command::call::Call;
+use crate::command::sorted_set::scored_members::store_members;
 
 /// A member in the area.
 struct Match<'s> {
@@ -35,9 +36,7 @@ pub(super) fn search(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, dialect: 
     };
     let score = |found: &Match<'_>| if stored == StoredScore::Distance { found.distance } else { found.score };
     let members: Vec<_> = matches.iter().map(|found| (found.member.to_vec(), score(found))).collect();
-    store(keyspace, destination, &members)?;
-    call.reply.integer(members.len() as i64);
-    Ok(())
+    store_members(call, keyspace, destination, &members)
 }
 
 fn find<'s>(set: SortedSetRef<'s>, area: &Area, query: &Query) -> Vec<Match<'s>> {
@@ -80,14 +79,4 @@ fn write_matches(reply: &mut Reply, matches: &[Match<'_>], query: &Query) {
             write_point(reply, Point::of_score(found.score));
         }
     }
-}
-
-fn store(keyspace: &mut Keyspace<'_>, destination: &Key<'_>, members: &[(Vec<u8>, f64)]) -> Result<(), CommandError> {
-    keyspace.remove(destination);
-    keyspace.update_sorted_set(destination, true, |set| {
-        for (member, score) in members {
-            set.insert(member, *score);
-        }
-    })?;
-    Ok(())
 }
