@@ -13,6 +13,7 @@ pub mod guards;
 pub mod log_limit;
 pub mod memory;
 pub mod peer_topic;
+pub mod per_slot;
 pub mod pieces;
 pub mod process;
 pub mod reclaim;

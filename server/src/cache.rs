@@ -8,10 +8,11 @@ pub mod origins;
 pub mod queries;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use forebay_advisor::Warnings;
 use forebay_origin::is_query_key;
-use forebay_origin::{KeyKind, Origin};
+use forebay_origin::{Groups, KeyKind, Origin};
 use forebay_store::{Key, Keyspace, OwnedEntry};
 use forebay_tasks::Tasks;
 
@@ -107,6 +108,16 @@ impl Cache {
     /// `None` if the key belongs to no group.
     pub fn kind_of(&self, key: &[u8]) -> Option<KeyKind> {
         self.origin.as_ref()?.kind_of(key)
+    }
+
+    /// The groups that this node serves now. `None` without an origin.
+    pub fn served_groups(&self) -> Option<Arc<Groups>> {
+        self.origin.as_ref().map(|origin| origin.groups())
+    }
+
+    /// The time limit of a load. Zero without an origin.
+    pub fn load_timeout(&self) -> Duration {
+        self.origin.as_ref().map_or(Duration::ZERO, |origin| origin.load_timeout())
     }
 }
 

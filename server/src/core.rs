@@ -20,13 +20,14 @@ use arc_swap::ArcSwap;
 use forebay_cluster::levels;
 use forebay_cluster::peer::arrivals::Arrivals;
 use forebay_cluster::{Release, SLOT_COUNT, Topology};
-use forebay_store::{EvictionPolicy, Store, UnixMillis};
+use forebay_store::{EvictionPolicy, Key, Keyspace, Store, UnixMillis};
 use tokio::sync::watch;
 
 use crate::base::clock::Clock;
 use crate::base::guards::{Guard, Guards};
 use crate::base::reclaim::Reclaimer;
 use crate::base::telemetry::Telemetry;
+use crate::replication::Recorded;
 use crate::replication::read_leases::ReplicaReads;
 use gates::Gates;
 use identity::Identity;
@@ -59,6 +60,23 @@ pub struct Core {
 }
 
 impl Core {
+    /// Locks the shard of a slot, at the present time.
+    #[inline]
+    pub fn lock_slot(&self, slot: u16) -> Keyspace<'_> {
+        self.store.lock(slot, self.clock.unix_millis())
+    }
+
+    /// A key of database 0, the only database that groups serve.
+    #[inline]
+    pub fn key_in_db0<'k>(&self, name: &'k [u8]) -> Key<'k> {
+        self.store.key(0, forebay_cluster::slot_of(name), name)
+    }
+
+    /// Sends the key's present entry to the slot's replicas, if this node is a member of a cluster.
+    pub fn replicate(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Recorded {
+        self.member().map(|member| member.replication.record_entry(keyspace, key)).unwrap_or_default()
+    }
+
     /// True if this node runs without a cluster. In a cluster, true if this node is a member, has a
     /// lease, and has applied a cluster state that lists it.
     pub fn is_taking_part(&self) -> bool {

@@ -96,6 +96,7 @@ pub use stream::Opener;
 
 /// Replicates this node's slots to other nodes, and other nodes' slots to this one. Only a node of
 /// a cluster has one.
+#[derive(Default)]
 pub struct Replication {
     slots: SlotLogs,
     peers: RwLock<HashMap<NodeNumber, Arc<Peer>>>,
@@ -242,42 +243,6 @@ pub trait Host: Send + Sync + 'static {
 pub struct EffectStream {
     pub outgoing: mpsc::Sender<Bytes>,
     pub incoming: mpsc::Receiver<Bytes>,
-}
-
-impl Default for Replication {
-    /// Creates the replication of a node that has no slots yet.
-    fn default() -> Replication {
-        Replication {
-            slots: SlotLogs::new(),
-            peers: RwLock::default(),
-            peers_changed: watch::Sender::new(0),
-            applied: watch::Sender::new(0),
-            maybe_unsettled: Mutex::default(),
-            incarnation: Mutex::default(),
-            clocks: Default::default(),
-            clock_steps: crate::base::clock::ClockSteps::new(read_leases::MAX_LEASE),
-            completed: Notify::new(),
-            has_request: Notify::new(),
-            last_stream: AtomicU64::new(slot_log::NO_STREAM),
-            latest_streams: Mutex::default(),
-            sends_pieces: AtomicBool::new(false),
-            asks_for_syncs: AtomicBool::new(false),
-            sends_batches: AtomicBool::new(false),
-            backlog: backlog::Backlog::default(),
-            is_loading_copies: AtomicBool::new(false),
-            lateness: AtomicU64::new(0),
-            has_synced_more: Notify::new(),
-            aof: OnceLock::new(),
-            superseded_bytes: AtomicU64::new(0),
-            guards: Guards::default(),
-            readable: ReadableSlots::default(),
-            granted: GrantedLeases::default(),
-            is_together: AtomicBool::new(false),
-            needed_replicas: AtomicUsize::new(0),
-            readers: Arc::default(),
-            counts: ReplicationCounts::default(),
-        }
-    }
 }
 
 impl Replication {

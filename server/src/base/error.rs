@@ -1,54 +1,70 @@
 //! Error replies of commands.
 
 use std::borrow::Cow;
-use std::fmt;
 
 /// An error reply. If Redis has the same error, the text is the same, because client libraries
 /// match on it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// The key holds a value of another type.
+    #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType,
+    #[error("ERR syntax error")]
     Syntax,
     /// An argument or a stored value is not a 64-bit integer.
+    #[error("ERR value is not an integer or out of range")]
     NotAnInteger,
     /// An argument or a stored value is not a floating-point number.
+    #[error("ERR value is not a valid float")]
     NotAFloat,
     /// An argument is out of range.
+    #[error("ERR index out of range")]
     OutOfRange,
+    #[error("ERR no such key")]
     NoSuchKey,
     /// The number of arguments is wrong for the command with this full name (`client|kill`).
+    #[error("ERR wrong number of arguments for '{0}' command")]
     Arity(&'static str),
     /// There is no such command. The bytes quote the name and the first arguments, as the client
     /// sent them.
+    #[error("ERR unknown command {}", .0.escape_ascii())]
     UnknownCommand(Vec<u8>),
     /// The container command has no such subcommand.
-    UnknownSubcommand {
-        container: &'static str,
-        subcommand: String,
-    },
+    #[error("ERR unknown subcommand '{subcommand}'. Try {} HELP.", .container.to_uppercase())]
+    UnknownSubcommand { container: &'static str, subcommand: String },
     /// An expiry argument of the command with this name is not a valid time.
+    #[error("ERR invalid expire time in '{0}' command")]
     InvalidExpire(&'static str),
+    #[error("NOAUTH Authentication required.")]
     NoAuth,
+    #[error("WRONGPASS invalid username-password pair or user is disabled.")]
     WrongPass,
+    #[error("OOM command not allowed when used memory > 'maxmemory'.")]
     OutOfMemory,
     /// No node can serve the keys now.
+    #[error("CLUSTERDOWN the owner of the keys cannot be reached now; try again later")]
     Down,
     /// The origin (the database behind the cache) could not be queried, or returned an error. The
     /// text is the whole error line.
+    #[error("{0}")]
     Origin(String),
     /// A key of the request changed each time it was loaded.
+    #[error("TRYAGAIN the keys of this request changed each time they were loaded")]
     Unsettled,
     /// A key must be loaded before it is changed. Clients do not see this error: the engine loads
     /// the key and runs the command again.
+    #[error("TRYAGAIN {}", forebay_store::NotLoaded)]
     NotLoaded,
     /// An attempt to take an element has found none. Only nodes see this error: the client's node
     /// makes the next attempt. A change of the users ends a waiting part in the same way.
+    #[error("{} no key has an element", CommandError::NO_ELEMENT)]
     NoElement,
     /// A script has changed nothing, and needs a key or its own source. Clients do not see this
     /// error: the engine gets them, and runs the request again.
+    #[error("TRYAGAIN the script must start again")]
     Restart,
     /// Any other error. The text begins with the error code.
+    #[error("{0}")]
     Other(Cow<'static, str>),
 }
 
@@ -141,38 +157,3 @@ impl From<String> for CommandError {
         CommandError::Other(Cow::Owned(text))
     }
 }
-
-impl fmt::Display for CommandError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CommandError::WrongType => f.write_str("WRONGTYPE Operation against a key holding the wrong kind of value"),
-            CommandError::Syntax => f.write_str("ERR syntax error"),
-            CommandError::NotAnInteger => f.write_str("ERR value is not an integer or out of range"),
-            CommandError::NotAFloat => f.write_str("ERR value is not a valid float"),
-            CommandError::OutOfRange => f.write_str("ERR index out of range"),
-            CommandError::NoSuchKey => f.write_str("ERR no such key"),
-            CommandError::Arity(name) => write!(f, "ERR wrong number of arguments for '{name}' command"),
-            CommandError::UnknownCommand(shown) => write!(f, "ERR unknown command {}", shown.escape_ascii()),
-            CommandError::UnknownSubcommand { container, subcommand } => {
-                write!(f, "ERR unknown subcommand '{subcommand}'. Try {} HELP.", container.to_uppercase())
-            }
-            CommandError::InvalidExpire(name) => write!(f, "ERR invalid expire time in '{name}' command"),
-            CommandError::NoAuth => f.write_str("NOAUTH Authentication required."),
-            CommandError::WrongPass => f.write_str("WRONGPASS invalid username-password pair or user is disabled."),
-            CommandError::OutOfMemory => f.write_str("OOM command not allowed when used memory > 'maxmemory'."),
-            CommandError::Down => {
-                f.write_str("CLUSTERDOWN the owner of the keys cannot be reached now; try again later")
-            }
-            CommandError::Origin(line) => f.write_str(line),
-            CommandError::Unsettled => {
-                f.write_str("TRYAGAIN the keys of this request changed each time they were loaded")
-            }
-            CommandError::NotLoaded => write!(f, "TRYAGAIN {}", forebay_store::NotLoaded),
-            CommandError::Restart => f.write_str("TRYAGAIN the script must start again"),
-            CommandError::NoElement => write!(f, "{} no key has an element", CommandError::NO_ELEMENT),
-            CommandError::Other(text) => f.write_str(text),
-        }
-    }
-}
-
-impl std::error::Error for CommandError {}

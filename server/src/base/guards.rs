@@ -197,10 +197,11 @@ impl Guards {
 
     /// Switches the guard on or off.
     pub fn set(&self, guard: Guard, is_on: bool) {
-        match is_on {
-            true => self.0.fetch_and(!(1 << guard as u32), Relaxed),
-            false => self.0.fetch_or(1 << guard as u32, Relaxed),
-        };
+        if is_on {
+            self.0.fetch_and(!(1 << guard as u32), Relaxed);
+        } else {
+            self.0.fetch_or(1 << guard as u32, Relaxed);
+        }
     }
 }
 

@@ -153,12 +153,11 @@ fn sysconf(name: libc::c_int) -> u64 {
 fn count(bytes: i64) {
     DIFFERENCE.with(|difference| {
         let now = difference.get() + bytes;
-        match now.unsigned_abs() >= SLACK as u64 {
-            true => {
-                difference.set(0);
-                settle(now);
-            }
-            false => difference.set(now),
+        if now.unsigned_abs() >= SLACK as u64 {
+            difference.set(0);
+            settle(now);
+        } else {
+            difference.set(now);
         }
     });
 }
@@ -287,9 +286,10 @@ mod tests {
         for size in (1..3_000).chain([8_192, 20_480, 65_536, 1 << 20]) {
             for align in [1, 8, 16, 32, 64, 4_096] {
                 let layout = Layout::from_size_align(size, align).unwrap();
-                match is_aligned_anyway(size, layout) {
-                    true => assert_eq!(usable(layout), allocated_layout(layout), "{layout:?}"),
-                    false => assert!(usable(layout) <= allocated_layout(layout), "{layout:?}"),
+                if is_aligned_anyway(size, layout) {
+                    assert_eq!(usable(layout), allocated_layout(layout), "{layout:?}")
+                } else {
+                    assert!(usable(layout) <= allocated_layout(layout), "{layout:?}")
                 }
             }
         }

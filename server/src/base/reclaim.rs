@@ -99,17 +99,15 @@ impl Drop for Reclaimer {
 fn reclaim(waiting: &Receiver<Job>, counts: &ValueCounts) {
     for job in waiting {
         match job {
-            Job::Free(garbage) => free(garbage, counts),
+            Job::Free(garbage) => {
+                let values = garbage.len() as u64;
+                drop(garbage);
+                counts.reclaimed.fetch_add(values, Relaxed);
+                counts.pending.fetch_sub(values, Relaxed);
+            }
             Job::ReturnEmptyPages => drop(memory::give_back(u64::MAX)),
         }
     }
-}
-
-fn free(garbage: Garbage, counts: &ValueCounts) {
-    let values = garbage.len() as u64;
-    drop(garbage);
-    counts.reclaimed.fetch_add(values, Relaxed);
-    counts.pending.fetch_sub(values, Relaxed);
 }
 
 #[cfg(test)]

@@ -174,8 +174,4 @@ impl Freshness {
     pub fn lag_ms(&self) -> u64 {
         self.lags().map(|(_, lag)| lag.as_millis() as u64).max().unwrap_or_default()
     }
-
-    pub(crate) fn count(&self, counter: impl FnOnce(&FreshnessCounts) -> &AtomicU64) {
-        counter(&self.counts).fetch_add(1, Relaxed);
-    }
 }

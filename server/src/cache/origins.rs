@@ -81,7 +81,7 @@ pub async fn compare(cache: Arc<Cache>) -> Infallible {
 /// The address of the next running member with an origin, and the epoch at which it has joined.
 fn next_member(here: &LocalMember) -> Option<(String, u64)> {
     let own = (*here.membership.number().borrow())?;
-    let state = Arc::clone(&here.membership.state().borrow());
+    let state = here.state();
     // A member with another database loads rows until it has left.
     let differs = here.health.other_origin.lock().is_some();
     let others = state

@@ -60,16 +60,12 @@ impl Gates {
     /// Delays requests until `until`. During a pause, another call can only extend it or delay more
     /// requests, as in Redis.
     pub fn pause(&self, mode: PauseMode, until: UnixMillis, now: UnixMillis) {
-        let running = self.pause.until.load(Relaxed) > now;
-        match running {
-            true => {
-                self.pause.until.fetch_max(until, Relaxed);
-                self.pause.mode.fetch_max(mode as u8, Relaxed);
-            }
-            false => {
-                self.pause.until.store(until, Relaxed);
-                self.pause.mode.store(mode as u8, Relaxed);
-            }
+        if self.pause.until.load(Relaxed) > now {
+            self.pause.until.fetch_max(until, Relaxed);
+            self.pause.mode.fetch_max(mode as u8, Relaxed);
+        } else {
+            self.pause.until.store(until, Relaxed);
+            self.pause.mode.store(mode as u8, Relaxed);
         }
     }
 

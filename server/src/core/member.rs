@@ -107,6 +107,11 @@ impl Cluster {
 }
 
 impl LocalMember {
+    /// The latest agreed state that this member has.
+    pub fn state(&self) -> Arc<ClusterState> {
+        Arc::clone(&self.membership.state().borrow())
+    }
+
     /// True if this node may serve its slots.
     #[inline]
     pub fn has_lease(&self) -> bool {

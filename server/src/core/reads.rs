@@ -84,7 +84,7 @@ pub fn answer(core: &Core, request: &[u8]) -> Vec<u8> {
     }
     for (db, name) in report.uses().filter(|(db, _)| *db < core.identity.databases) {
         let key = core.store.key(db, forebay_cluster::slot_of(name), name);
-        core.store.lock(key.slot(), core.clock.unix_millis()).touch(&key);
+        core.lock_slot(key.slot()).touch(&key);
     }
     if report.reads == 0 || !core.reads_replicas() {
         return message::write_offer(&SlotSet::new());

@@ -255,7 +255,7 @@ impl<'b> Batch<'_, 'b> {
             Step::Wait(Wait::AsyncAction(AsyncAction::Transaction)) if session.is_queueing => {
                 self.send_exec(at, session, reply)
             }
-            Step::Wait(wait) if is_in_pipeline => self.wait_in_pipeline(at, request, wait, (session, reply, clock)),
+            Step::Wait(wait) if is_in_pipeline => self.wait_in_pipeline(at, request, wait, session, reply, clock),
             step => step,
         }
     }

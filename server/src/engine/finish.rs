@@ -322,21 +322,6 @@ impl Engine {
         Step::Done
     }
 
-    /// Writes the error of a request that its owner has not answered.
-    fn fail(
-        &self,
-        session: &mut Session,
-        command: &'static Command,
-        args: Args<'_>,
-        reply: &mut Reply,
-        error: &CommandError,
-        clock: &mut Instant,
-    ) {
-        self.keep_script(command, args);
-        self.answer_error(session, error, reply);
-        self.account(session, command, args, clock, true);
-    }
-
     /// Writes the reply to a forwarded request, or lets the request be routed again.
     fn conclude(
         &self,
@@ -347,16 +332,20 @@ impl Engine {
         (outcome, by): (ForwardOutcome, Incarnation),
         clock: &mut Instant,
     ) -> Step {
-        match outcome {
+        let error = match outcome {
             ForwardOutcome::Again { epoch } => return Step::Wait(Wait::Unsettled { epoch }),
-            ForwardOutcome::Uncertain => self.fail(session, command, args, reply, &forward::uncertain(), clock),
-            ForwardOutcome::Refused(error) => self.fail(session, command, args, reply, &error, clock),
+            ForwardOutcome::Uncertain => forward::uncertain(),
+            ForwardOutcome::Refused(error) => error,
             ForwardOutcome::Replied(content) => {
                 let failed = content.first() == Some(&b'-');
                 forward::conclude(reply, content);
                 self.replied(session, command, args, Some(by), clock, failed);
+                return Step::Done;
             }
-        }
+        };
+        self.keep_script(command, args);
+        self.answer_error(session, &error, reply);
+        self.account(session, command, args, clock, true);
         Step::Done
     }
 

@@ -97,7 +97,7 @@ pub fn advanced<'c>(census: &'c Mutex<Census>, cache: &Cache) -> MutexGuard<'c, 
 }
 
 fn step(cache: &Cache, census: &mut Census) {
-    let groups = cache.origin.as_ref().map(|origin| origin.groups());
+    let groups = cache.served_groups();
     let (now, end) = (cache.core.clock.unix_millis(), census.visited + STEP_ENTRIES);
     while census.slot < SLOT_COUNT && census.visited < end {
         let (slot, cursor, unlock_at) = (census.slot, census.cursor, census.visited + LOCKED_ENTRIES);

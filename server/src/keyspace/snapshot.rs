@@ -139,7 +139,7 @@ pub struct LogStart {
 }
 
 /// The results of the saves so far.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SaveStatus {
     /// All requests up to this number have ended.
     pub served: u64,
@@ -183,18 +183,7 @@ impl Snapshots {
             member.replication.set_aof(Arc::clone(log));
         }
         let now = core.identity.started_at;
-        let status = SaveStatus {
-            served: 0,
-            began_at: None,
-            saved_at: now,
-            current_at: now,
-            took: None,
-            saves: 0,
-            failures: 0,
-            failures_in_a_row: 0,
-            error: None,
-            changes: 0,
-        };
+        let status = SaveStatus { saved_at: now, current_at: now, ..SaveStatus::default() };
         Snapshots {
             core,
             cache,

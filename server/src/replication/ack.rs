@@ -412,10 +412,8 @@ impl Replication {
     /// Called while the slots are frozen, so that nothing more is recorded. The caller sets a time
     /// limit.
     pub async fn drained(&self, slots: &SlotSet, to: NodeNumber) -> SlotSet {
-        let peers: Vec<_> = self.peers.read().values().map(Arc::clone).collect();
-        let through: Vec<_> = peers.iter().map(|peer| (peer, peer.outbox.pushed())).collect();
-        for (peer, through) in through.into_iter().filter(|(peer, _)| peer.number == to) {
-            let wake = Arc::new(Notify::new());
+        if let Some(peer) = self.peer(to) {
+            let (through, wake) = (peer.outbox.pushed(), Arc::new(Notify::new()));
             while peer.processed() < through && !self.has_lost_all(slots, to) {
                 peer.wake_after(through, &wake, Delivery::Urgent);
                 wake.notified().await;

@@ -15,32 +15,24 @@ use super::{Host, Replication};
 use crate::base::budget;
 use crate::base::guards::Guard;
 
-/// The error for a record that was not applied.
+/// Why a replica did not apply a record. The owner learns of the first three reasons.
 pub(super) enum ApplyError {
-    ApplyFailure(ApplyFailure),
-    /// The replica has already reported to the sender that it ignores the stream's records of this
-    /// slot.
-    Reported,
-    Malformed,
-}
-
-pub(super) const DIVERGED: ApplyError = ApplyError::ApplyFailure(ApplyFailure::Diverged);
-pub(super) const REFUSED: ApplyError = ApplyError::ApplyFailure(ApplyFailure::Refused);
-
-impl From<forebay_store::Malformed> for ApplyError {
-    fn from(_: forebay_store::Malformed) -> Self {
-        ApplyError::Malformed
-    }
-}
-
-/// The reason for which a replica did not apply a record, as it is reported to the owner.
-pub(super) enum ApplyFailure {
     /// The replica's data of the slot differs from the owner's.
     Diverged,
     /// The replica lacks effects, and may be able to catch up.
     Behind(Lag),
     /// The sender does not own the slot, or this node has no replica of it.
     Refused,
+    /// The replica has already reported to the sender that it ignores the stream's records of this
+    /// slot.
+    Reported,
+    Malformed,
+}
+
+impl From<forebay_store::Malformed> for ApplyError {
+    fn from(_: forebay_store::Malformed) -> Self {
+        ApplyError::Malformed
+    }
 }
 
 impl Replication {
@@ -56,17 +48,17 @@ impl Replication {
         let slot = record.slot();
         match record {
             Record::Follow { .. } | Record::Begin { .. } if log.is_restored && self.is_loading_copies.load(Relaxed) => {
-                return Err(REFUSED);
+                return Err(ApplyError::Refused);
             }
             Record::Follow { former_epoch, position, .. } => {
                 log.expect_owner(from, position.epoch)?;
-                log.follow_from(stream, (*former_epoch, *position), self.backlog.is_on())?;
+                log.follow_from(stream, *former_epoch, *position, self.backlog.is_on())?;
             }
             Record::Continue { since, position, .. } => {
                 log.expect_owner(from, *since)?;
                 log.state = ReplicaState::default();
                 if !log.is_behind || !log.is_at_its_position() || log.position != *position {
-                    return Err(DIVERGED);
+                    return Err(ApplyError::Diverged);
                 }
                 log.state = ReplicaState::Following { stream };
             }
@@ -86,7 +78,7 @@ impl Replication {
             }
             Record::Entry { db, key, entry, .. } => {
                 if !matches!(log.state_in(stream)?, ReplicaState::Receiving { .. }) && !log.is_restored {
-                    return Err(DIVERGED);
+                    return Err(ApplyError::Diverged);
                 }
                 let key = host.store().key(*db, slot, key);
                 match arrived.take() {
@@ -103,11 +95,11 @@ impl Replication {
                         at
                     }
                     _ if log.is_behind && !log.is_restored => log.position,
-                    _ => return Err(DIVERGED),
+                    _ => return Err(ApplyError::Diverged),
                 };
                 let is_complete = log.resync.as_ref().is_none_or(|resync| resync.is_complete());
                 if at != *position || !is_complete {
-                    return Err(DIVERGED);
+                    return Err(ApplyError::Diverged);
                 }
                 if let Some(resync) = log.resync.take() {
                     resync.finish(host.store(), keyspace, slot);
@@ -124,15 +116,15 @@ impl Replication {
                 log.lacks_effect = lacked_effect;
             }
             Record::Digest { sequence, cutoff, digest, .. } => {
-                let ReplicaState::Following { .. } = log.state_in(stream)? else { return Err(DIVERGED) };
+                let ReplicaState::Following { .. } = log.state_in(stream)? else { return Err(ApplyError::Diverged) };
                 if log.position.sequence != *sequence {
-                    return Err(DIVERGED);
+                    return Err(ApplyError::Diverged);
                 }
                 let own = keyspace.digest_slot(slot, *cutoff, DigestLimits::NONE);
                 let counts = if log.is_restored { self.guards.has(Guard::Histories) } else { !log.skips_digests };
                 if own != Some(*digest) && counts {
                     log.lacks_effect = true;
-                    return Err(DIVERGED);
+                    return Err(ApplyError::Diverged);
                 }
                 (log.is_restored, log.missed) = (false, None);
             }
@@ -204,7 +196,7 @@ fn apply_effect(
             host.run(keyspace, *db, Args::from(&args[..]));
             let left = keyspace.peek(&key).map(|entry| entry.value().lasting_size() as u64);
             if matches!(log.state, ReplicaState::Following { .. }) && (is_lost || left != Some(*size)) {
-                return Err(DIVERGED);
+                return Err(ApplyError::Diverged);
             }
         }
     }
@@ -216,7 +208,8 @@ impl SlotLog {
     fn follow_from(
         &mut self,
         stream: u64,
-        (former_epoch, position): (u64, Position),
+        former_epoch: u64,
+        position: Position,
         may_catch_up: bool,
     ) -> Result<(), ApplyError> {
         // From here on, the replica ignores the slot's records from earlier streams, even if it needs a sync.
@@ -230,12 +223,9 @@ impl SlotLog {
         }
         self.is_behind = true;
         if !may_catch_up || !self.is_at_its_position() || self.skips_digests {
-            return Err(DIVERGED);
+            return Err(ApplyError::Diverged);
         }
-        Err(ApplyError::ApplyFailure(ApplyFailure::Behind(Lag {
-            position: self.position,
-            is_restored: self.is_restored,
-        })))
+        Err(ApplyError::Behind(Lag { position: self.position, is_restored: self.is_restored }))
     }
 
     /// True between the `Continue` and the `End` of a partial sync.
@@ -253,7 +243,7 @@ impl SlotLog {
     fn expect_owner(&self, from: NodeNumber, epoch: u64) -> Result<(), ApplyError> {
         match self.role {
             SlotRole::Replica { owner: Some(owner), since } if (owner, since) == (from, epoch) => Ok(()),
-            SlotRole::Replica { .. } | SlotRole::Owner { .. } | SlotRole::Away => Err(REFUSED),
+            SlotRole::Replica { .. } | SlotRole::Owner { .. } | SlotRole::Away => Err(ApplyError::Refused),
         }
     }
 
@@ -278,7 +268,7 @@ impl SlotLog {
             }
             ReplicaState::Detached { reported } if reported == stream => Err(ApplyError::Reported),
             ReplicaState::Detached { .. } | ReplicaState::Following { .. } | ReplicaState::Receiving { .. } => {
-                Err(REFUSED)
+                Err(ApplyError::Refused)
             }
         }
     }
@@ -311,7 +301,7 @@ impl SlotLog {
             (ReplicaState::Following { .. } | ReplicaState::Detached { .. }, _) => &mut self.position,
         };
         if sequence != at.sequence + 1 {
-            return Err(DIVERGED);
+            return Err(ApplyError::Diverged);
         }
         at.sequence = sequence;
         Ok(())

@@ -66,8 +66,7 @@ impl Replication {
         log.offer_again(slot);
         let cutoff = now + MARGIN;
         if let Some(digest) = keyspace.digest_slot(slot, cutoff, LIMITS) {
-            let mut record = Vec::with_capacity(64);
-            Record::Digest { slot, sequence: log.position.sequence, cutoff, digest }.write(&mut record);
+            let mut record = Record::Digest { slot, sequence: log.position.sequence, cutoff, digest }.encode();
             log.send_digest(&mut record);
         }
     }

@@ -123,7 +123,7 @@ impl Backlog {
 
     /// The records of the slot with the sequence numbers from `after + 1` to `through`, the latest first.
     /// `last` must be the last of them. `None` if any is missing.
-    pub(super) fn effects(&self, slot: u16, mut last: Address, (after, through): (u64, u64)) -> Option<Vec<Vec<u8>>> {
+    pub(super) fn effects(&self, slot: u16, mut last: Address, after: u64, through: u64) -> Option<Vec<Vec<u8>>> {
         let others = self.others.read();
         let lanes = || std::iter::once(&self.own).chain(others.values().map(Arc::as_ref));
         let read = |sequence| {
@@ -233,7 +233,7 @@ mod tests {
         }
         for after in 0..=records.len() {
             let expected: Vec<_> = records[after..].iter().rev().cloned().collect();
-            assert!(backlog.effects(7, last, (after as u64, 7)) == Some(expected), "after {after}");
+            assert!(backlog.effects(7, last, after as u64, 7) == Some(expected), "after {after}");
         }
     }
 
@@ -243,9 +243,9 @@ mod tests {
             let (backlog, mut last) = (backlog(), Address::default());
             backlog.keep_own(&mut last, &record(7, 1, 10), &[]);
             skipped.inspect(|size| backlog.keep_own(&mut last, &record(7, 2, *size), &[]));
-            assert_eq!(backlog.effects(7, last, (1, 2)), None);
+            assert_eq!(backlog.effects(7, last, 1, 2), None);
             backlog.keep_own(&mut last, &record(7, 3, 10), &[]);
-            assert_eq!([0, 1, 2].map(|after| backlog.effects(7, last, (after, 3)).is_some()), [false, false, true]);
+            assert_eq!([0, 1, 2].map(|after| backlog.effects(7, last, after, 3).is_some()), [false, false, true]);
         }
     }
 
@@ -266,9 +266,9 @@ mod tests {
         let count = (LIMIT / 4_000) as u64;
         (1..=count).for_each(|at| backlog.keep_applied(&busy, &mut of_busy, &record(8, at, 4_000)[LENGTH..]));
         assert_eq!(backlog.bytes(), LIMIT / 2 + BLOCK);
-        assert!(backlog.effects(7, of_dead, (0, 1)).is_some());
-        assert!(backlog.effects(8, of_busy, (0, count)).is_none());
-        assert!(backlog.effects(8, of_busy, (count - 100, count)).is_some());
+        assert!(backlog.effects(7, of_dead, 0, 1).is_some());
+        assert!(backlog.effects(8, of_busy, 0, count).is_none());
+        assert!(backlog.effects(8, of_busy, count - 100, count).is_some());
         drop(busy);
         backlog.retain_lanes(|_| false);
         assert_eq!(backlog.bytes(), BLOCK);

@@ -44,7 +44,7 @@ impl Replication {
             return;
         };
         let assigned_at = replica.assigned_at;
-        match self.missed_records(&keyspace, &log, (slot, assigned_at), lag) {
+        match self.missed_records(&keyspace, &log, slot, assigned_at, lag) {
             Some(records) => {
                 self.counts.caught_up.fetch_add(1, Relaxed);
                 log.send_missed(slot, peer.number, records);
@@ -57,7 +57,8 @@ impl Replication {
         &self,
         keyspace: &Keyspace<'_>,
         log: &SlotLog,
-        (slot, assigned_at): (u16, u64),
+        slot: u16,
+        assigned_at: u64,
         Lag { position: from, is_restored }: Lag,
     ) -> Option<Records> {
         let (here, checks_history) = (log.position, self.guards.has(Guard::Histories));
@@ -67,7 +68,7 @@ impl Replication {
         };
         let takeover = if from.epoch == here.epoch { None } else { Some(log.takeover.filter(is_before)?) };
         here.sequence.checked_sub(from.sequence)?;
-        let mut effects = self.backlog.effects(slot, log.last_effect, (from.sequence, here.sequence))?;
+        let mut effects = self.backlog.effects(slot, log.last_effect, from.sequence, here.sequence)?;
         let mut records = Records::default();
         records.add(&Record::Continue { slot, since: here.epoch, position: from });
         if let Some(takeover) = takeover {
@@ -79,7 +80,7 @@ impl Replication {
         }
         records.add_effects(effects);
         if is_restored {
-            self.add_proof(keyspace, (slot, here.sequence), &mut records)?;
+            self.add_proof(keyspace, slot, here.sequence, &mut records)?;
         }
         records.add(&Record::End { slot, position: here });
         Some(records)
@@ -87,7 +88,7 @@ impl Replication {
 
     /// Adds the entries that restored data lacks, and the slot's digest. `None` if the slot is too large
     /// to be compared.
-    fn add_proof(&self, keyspace: &Keyspace<'_>, (slot, sequence): (u16, u64), records: &mut Records) -> Option<()> {
+    fn add_proof(&self, keyspace: &Keyspace<'_>, slot: u16, sequence: u64, records: &mut Records) -> Option<()> {
         let cutoff = keyspace.now();
         let digest = keyspace.digest_slot(slot, cutoff, audit::LIMITS)?;
         keyspace.visit_slot(slot, SlotCursor::default(), &mut |entry| {
@@ -125,7 +126,7 @@ impl Records {
     }
 
     fn add_entry(&mut self, slot: u16, entry: &VisitedEntry<'_>) {
-        Writer::entry(&mut self.bytes, slot, (entry.db(), entry.key()), |out| {
+        Writer::entry(&mut self.bytes, slot, entry.db(), entry.key()).value(|out| {
             entry.encode(out);
             None
         });

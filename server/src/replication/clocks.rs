@@ -68,8 +68,7 @@ impl PeerClocks {
 
     pub(super) fn send(&self, peer: &Peer, now: UnixMillis) {
         if self.are_sent.load(Relaxed) {
-            let mut record = Vec::new();
-            Record::Clock { now }.write(&mut record);
+            let mut record = Record::Clock { now }.encode();
             peer.outbox.push(peer.outbox.generation(), &Shared::new(&mut record, 0));
         }
     }

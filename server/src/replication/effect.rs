@@ -181,7 +181,7 @@ impl MemoryPressure {
 #[error("a peer has sent an invalid replication message")]
 pub struct MalformedRecord;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(u8)]
 enum Kind {
     Follow = 0,
@@ -212,37 +212,6 @@ enum Kind {
     Behind = 25,
 }
 
-impl Kind {
-    const ALL: [Kind; 26] = [
-        Kind::Follow,
-        Kind::Begin,
-        Kind::Entry,
-        Kind::End,
-        Kind::Put,
-        Kind::Remove,
-        Kind::Run,
-        Kind::Flush,
-        Kind::Digest,
-        Kind::Processed,
-        Kind::Diverged,
-        Kind::Refused,
-        Kind::Together,
-        Kind::Joint,
-        Kind::Suspend,
-        Kind::Resume,
-        Kind::ReadLease,
-        Kind::Want,
-        Kind::Return,
-        Kind::Renew,
-        Kind::ReplicaIncomplete,
-        Kind::Clock,
-        Kind::Piece,
-        Kind::Sync,
-        Kind::Continue,
-        Kind::Behind,
-    ];
-}
-
 /// Writes one record at the end of a buffer. It is separate from [`Record::write`] so that entries
 /// are encoded directly into the buffer.
 pub(super) struct Writer<'w> {
@@ -259,23 +228,9 @@ impl<'w> Writer<'w> {
         Writer { out, start }
     }
 
-    /// Writes a put. `encode` adds the entry to `out`, except the bytes of a large string, which it
-    /// returns. The caller must send these bytes after `out`.
-    pub(super) fn put(
-        out: &'w mut Vec<u8>,
-        (slot, sequence): (u16, u64),
-        (db, key): (u16, &[u8]),
-        encode: impl FnOnce(&mut Vec<u8>) -> Option<Bytes>,
-    ) -> Option<Bytes> {
-        let writer = Writer::new(out, Kind::Put, slot).number(sequence).number(u64::from(db)).bytes(key);
-        let large = encode(writer.out);
-        writer.finish_before(large.as_ref().map_or(0, Bytes::len));
-        large
-    }
-
     /// Writes the changes of one command. `effects` adds them to `out` as records of their own, all
     /// with the same slot and sequence number.
-    pub(super) fn together(out: &'w mut Vec<u8>, (slot, sequence): (u16, u64), effects: impl FnOnce(&mut Vec<u8>)) {
+    pub(super) fn together(out: &'w mut Vec<u8>, slot: u16, sequence: u64, effects: impl FnOnce(&mut Vec<u8>)) {
         let writer = Writer::new(out, Kind::Together, slot).number(sequence);
         effects(writer.out);
         writer.finish();
@@ -286,16 +241,21 @@ impl<'w> Writer<'w> {
         Writer::new(out, Kind::Joint, 0).rest(effects).finish();
     }
 
-    /// Writes an entry of a full sync, as [`Self::put`] does.
-    pub(super) fn entry(
-        out: &'w mut Vec<u8>,
-        slot: u16,
-        (db, key): (u16, &[u8]),
-        encode: impl FnOnce(&mut Vec<u8>) -> Option<Bytes>,
-    ) -> Option<Bytes> {
-        let writer = Writer::new(out, Kind::Entry, slot).number(u64::from(db)).bytes(key);
-        let large = encode(writer.out);
-        writer.finish_before(large.as_ref().map_or(0, Bytes::len));
+    /// Begins a put, which [`Self::value`] ends.
+    pub(super) fn put(out: &'w mut Vec<u8>, slot: u16, sequence: u64, db: u16, key: &[u8]) -> Self {
+        Writer::new(out, Kind::Put, slot).number(sequence).number(u64::from(db)).bytes(key)
+    }
+
+    /// Begins an entry of a full sync, which [`Self::value`] ends.
+    pub(super) fn entry(out: &'w mut Vec<u8>, slot: u16, db: u16, key: &[u8]) -> Self {
+        Writer::new(out, Kind::Entry, slot).number(u64::from(db)).bytes(key)
+    }
+
+    /// Ends the record with a value. `encode` adds the entry to the buffer, except the bytes of a
+    /// large string, which it returns. The caller must send these bytes after the buffer.
+    pub(super) fn value(self, encode: impl FnOnce(&mut Vec<u8>) -> Option<Bytes>) -> Option<Bytes> {
+        let large = encode(self.out);
+        self.finish_before(large.as_ref().map_or(0, Bytes::len));
         large
     }
 
@@ -432,6 +392,13 @@ impl<'r> Record<'r> {
         writer.finish();
     }
 
+    pub(super) fn encode(&self) -> Vec<u8> {
+        // Most records fit.
+        let mut out = Vec::with_capacity(64);
+        self.write(&mut out);
+        out
+    }
+
     /// # Errors
     /// When the bytes are not a valid record. `bytes` does not include the length.
     pub fn read(bytes: &'r [u8]) -> Result<Record<'r>, MalformedRecord> {
@@ -484,9 +451,7 @@ impl<'r> Record<'r> {
         };
         reader.end(record)
     }
-}
 
-impl<'r> Record<'r> {
     /// The slot, database and key of a record that puts or removes one entry.
     pub(super) fn key_of(bytes: &'r [u8]) -> Option<(u16, u16, &'r [u8])> {
         let (Kind::Put | Kind::Remove, mut reader) = FieldReader::new(bytes).ok()? else { return None };
@@ -514,8 +479,8 @@ impl<'r> Record<'r> {
 
     /// Reads one of the changes of several slots.
     fn read_part(bytes: &'r [u8]) -> Result<Record<'r>, MalformedRecord> {
-        match Kind::ALL.get(usize::from(*bytes.first().ok_or(MalformedRecord)?)) {
-            Some(Kind::Put | Kind::Remove | Kind::Run | Kind::Together) => Record::read(bytes),
+        match FieldReader::new(bytes)?.0 {
+            Kind::Put | Kind::Remove | Kind::Run | Kind::Together => Record::read(bytes),
             _ => Err(MalformedRecord),
         }
     }
@@ -606,9 +571,7 @@ impl<'r> Effect<'r> {
             _ => return Err(MalformedRecord),
         })
     }
-}
 
-impl<'r> Effect<'r> {
     /// Reads one of several changes that were written together. They must not be nested, so that
     /// the depth of recursion is limited.
     fn read_part(bytes: &'r [u8], place: (u16, u64)) -> Result<Effect<'r>, MalformedRecord> {

@@ -100,7 +100,7 @@ impl<'p> FullSyncs<'p> {
         };
         replication.counts.sync_steps.fetch_add(1, Relaxed);
         let mut huge = replication.sends_pieces.load(Relaxed).then(Vec::new);
-        let next = self.send_entries(&keyspace, &mut log, (slot, cursor), &mut huge);
+        let next = self.send_entries(&keyspace, &mut log, slot, cursor, &mut huge);
         for (db, key) in huge.iter().flatten() {
             if let Some(departure) = OutgoingValue::begin(&mut keyspace, &host.store().key(*db, slot, key)) {
                 self.departures.push_back(departure);
@@ -125,7 +125,8 @@ impl<'p> FullSyncs<'p> {
         &mut self,
         keyspace: &Keyspace<'_>,
         log: &mut SlotLog,
-        (slot, cursor): (u16, SlotCursor),
+        slot: u16,
+        cursor: SlotCursor,
         huge: &mut Option<Vec<(u16, Vec<u8>)>>,
     ) -> Option<SlotCursor> {
         let (buffer, mut parts, mut entries) = (&mut self.buffer, Vec::new(), 0);
@@ -137,17 +138,14 @@ impl<'p> FullSyncs<'p> {
                 return false;
             }
             let before = buffer.len();
-            let large = Writer::entry(buffer, slot, (stored.db(), stored.key()), |out| stored.encode_parts(out));
-            match buffer.len() - before + large.as_ref().map_or(0, Bytes::len) > LENGTH + MAX_RECORD {
-                true => {
-                    buffer.truncate(before);
-                    buffer.shrink_to(BYTES);
-                }
-                false => {
-                    entries += 1;
-                    if let Some(large) = large {
-                        parts.extend([Bytes::from(std::mem::take(buffer)), large]);
-                    }
+            let large = Writer::entry(buffer, slot, stored.db(), stored.key()).value(|out| stored.encode_parts(out));
+            if buffer.len() - before + large.as_ref().map_or(0, Bytes::len) > LENGTH + MAX_RECORD {
+                buffer.truncate(before);
+                buffer.shrink_to(BYTES);
+            } else {
+                entries += 1;
+                if let Some(large) = large {
+                    parts.extend([Bytes::from(std::mem::take(buffer)), large]);
                 }
             }
             entries < ENTRIES && parts.is_empty() && buffer.len() < BYTES
@@ -185,14 +183,9 @@ impl Replication {
                 replica.is_proposed = true;
                 let number = replica.peer.number;
                 match complete.iter_mut().find(|(known, _)| *known == number) {
-                    Some((_, slots)) => slots.insert(slot),
-                    None => {
-                        let mut slots = SlotSet::new();
-                        let inserted = slots.insert(slot);
-                        complete.push((number, slots));
-                        inserted
-                    }
-                };
+                    Some((_, slots)) => drop(slots.insert(slot)),
+                    None => complete.push((number, SlotSet::from_iter([slot]))),
+                }
             }
         }
         complete

@@ -64,9 +64,8 @@ impl OutgoingValue {
     pub(super) async fn send(self, outgoing: &mpsc::Sender<Bytes>, steps: &AtomicU64) -> bool {
         let Ok(mut pieces) = pieces::produce(move |out, goes_on| self.lent.encode(out, goes_on)) else { return false };
         while let Some(Piece { bytes, is_last }) = pieces.recv().await {
-            let mut record = Vec::new();
-            Record::Piece { slot: self.slot, db: self.db, key: &self.key, piece: &bytes }.write(&mut record);
-            let mut rest = Bytes::from(record);
+            let record = Record::Piece { slot: self.slot, db: self.db, key: &self.key, piece: &bytes };
+            let mut rest = Bytes::from(record.encode());
             while !rest.is_empty() {
                 if outgoing.send_timeout(rest.split_to(rest.len().min(MAX_PIECE)), LONGEST_WAIT).await.is_err() {
                     return false;
@@ -91,7 +90,8 @@ impl Replication {
     pub(super) fn take_piece<'r>(
         &'r self,
         host: &dyn Host,
-        (stream, arrival): (u64, &mut Option<IncomingValue<'r>>),
+        stream: u64,
+        arrival: &mut Option<IncomingValue<'r>>,
         key: &Key<'_>,
         piece: &[u8],
     ) -> Result<(), Malformed> {

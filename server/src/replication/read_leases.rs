@@ -61,6 +61,7 @@ pub(super) use revocations::ReadLease;
 
 /// The longest read lease. A write waits at most twice as long for a replica that does not answer.
 pub const MAX_LEASE: Duration = Duration::from_millis(400);
+const _: () = assert!(MAX_LEASE.as_millis() <= crate::base::clock::ClockSteps::MARGIN.as_millis());
 
 /// The time between two renewals. A lease survives two late ones.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(100);

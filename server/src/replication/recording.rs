@@ -193,8 +193,7 @@ impl Replication {
     fn send_effect(&self, log: &mut SlotLog, slot: u16, effect: Effect<'_>) {
         let sequence = log.next_sequence();
         if !log.replicas.is_empty() {
-            let mut record = Vec::with_capacity(64);
-            Record::Effect { slot, sequence, effect }.write(&mut record);
+            let mut record = Record::Effect { slot, sequence, effect }.encode();
             self.backlog.keep_own(&mut log.last_effect, &record, &[]);
             log.send(Shared::new(&mut record, 1), self.usual_delivery(), |_| ());
         }
@@ -205,10 +204,11 @@ impl Replication {
         &self,
         log: &mut SlotLog,
         slot: u16,
-        encoded: (&mut Vec<u8>, Option<Bytes>),
+        record: &mut Vec<u8>,
+        large: Option<Bytes>,
         recorded: &mut Recorded,
     ) {
-        let ((record, large), mut tickets) = (encoded, SmallVec::<[Option<u64>; 4]>::new());
+        let mut tickets = SmallVec::<[Option<u64>; 4]>::new();
         self.backlog.keep_own(&mut log.last_effect, record, large.as_deref().unwrap_or_default());
         let parts = large.map_or_else(Vec::new, |large| vec![std::mem::take(record).into(), large]);
         log.send(Shared::with_parts(parts, record, 1), self.usual_delivery(), |ticket| tickets.push(ticket));
@@ -256,7 +256,7 @@ impl Replication {
             recorded.awaits_disk |= aof.is_some_and(|aof| aof.append_encoded([&record[..]], large.as_ref()));
             if !log.replicas.is_empty() {
                 self.counts.recorded.fetch_add(1, Relaxed);
-                self.send_record(log, key.slot(), (record, large), recorded);
+                self.send_record(log, key.slot(), record, large, recorded);
             }
         });
     }
@@ -278,7 +278,7 @@ impl Replication {
         recorded.awaits_disk |= self.aof().is_some_and(|aof| aof.append_encoded([&record[..]], None));
         if !log.replicas.is_empty() {
             self.counts.recorded.fetch_add(changes.len() as u64, Relaxed);
-            self.send_record(&mut log, slot, (&mut record, None), recorded);
+            self.send_record(&mut log, slot, &mut record, None, recorded);
         }
     }
 }
@@ -290,7 +290,7 @@ pub(super) fn write_changes(
     sequence: u64,
     record: &mut Vec<u8>,
 ) {
-    Writer::together(record, (changes[0].key.slot(), sequence), |out| {
+    Writer::together(record, changes[0].key.slot(), sequence, |out| {
         let mut effect = Vec::new();
         for change in changes {
             effect.clear();
@@ -327,7 +327,7 @@ fn write_effect(
         return None;
     }
     let mut is_there = false;
-    let large = Writer::put(record, (slot, sequence), (db, name), |out| {
+    let large = Writer::put(record, slot, sequence, db, name).value(|out| {
         let mut large = None;
         is_there = keyspace.encode_parts(key, out, &mut large);
         large

@@ -16,7 +16,7 @@ use futures_util::TryFutureExt;
 use smallvec::SmallVec;
 
 use super::aof::DiskAcks;
-use super::applying::{ApplyError, ApplyFailure, DIVERGED, REFUSED};
+use super::applying::ApplyError;
 use super::backlog::Lane;
 use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
 use super::frames::{Assembler, whole_records};
@@ -162,7 +162,7 @@ impl<'s> Follower<'s> {
         if let Record::Piece { slot, db, key, piece } = *record {
             let key = host.store().key(db, slot, key);
             return Ok(replication
-                .take_piece(host, (source.stream, &mut self.arrival), &key, piece)
+                .take_piece(host, source.stream, &mut self.arrival, &key, piece)
                 .or(Err(MalformedRecord))?);
         }
         replication.catch_up_with(record).await?;
@@ -312,12 +312,14 @@ impl Replication {
         for (record, encoded) in records.iter().zip(record.encoded_parts(bytes)) {
             let (slot, mut log) = (record.slot(), self.log(record.slot()).lock());
             let (before, is_catching_up) = (log.position, log.is_catching_up_by(stream));
-            let done = match is_refused {
-                true if log.has_other_owner(from) => Err(REFUSED),
+            let done = if !is_refused {
+                self.apply_to_slot(host, &mut keyspace, &mut log, source, (record, bytes), &mut arrived)
+            } else if log.has_other_owner(from) {
+                Err(ApplyError::Refused)
+            } else {
                 // If the sender still owns this slot, the replica needs a full sync, because it skips
                 // a change.
-                true => log.state_in(stream).and(Err(DIVERGED)),
-                false => self.apply_to_slot(host, &mut keyspace, &mut log, source, (record, bytes), &mut arrived),
+                log.state_in(stream).and(Err(ApplyError::Diverged))
             };
             match record {
                 Record::Effect { effect, .. } if done.is_ok() => {
@@ -329,24 +331,22 @@ impl Replication {
                 Record::Digest { .. } | Record::ReplicaIncomplete { .. } if done.is_ok() => {}
                 _ => self.readable.forget(slot),
             }
-            if self.aof().is_some() && self.update_aof(&keyspace, &mut log, record, (&done, before)) {
+            if self.aof().is_some() && self.update_aof(&keyspace, &mut log, record, &done, before) {
                 logged.push(record);
             }
             let failure = match done {
                 Ok(()) => None,
                 Err(ApplyError::Malformed) => return Err(MalformedRecord.into()),
-                Err(ApplyError::ApplyFailure(failure)) => {
-                    log.detach_from(stream);
-                    Some(failure)
-                }
                 Err(ApplyError::Reported) => continue,
+                Err(ApplyError::Diverged) => Some(ReplicaReply::Diverged { slot }),
+                Err(ApplyError::Behind(lag)) => Some(ReplicaReply::Behind { slot, record: number, lag }),
+                Err(ApplyError::Refused) => Some(ReplicaReply::Refused { slot, record: number }),
             };
-            self.count(record, &failure, is_catching_up);
-            replies.extend(failure.map(|failure| match failure {
-                ApplyFailure::Diverged => ReplicaReply::Diverged { slot },
-                ApplyFailure::Behind(lag) => ReplicaReply::Behind { slot, record: number, lag },
-                ApplyFailure::Refused => ReplicaReply::Refused { slot, record: number },
-            }));
+            if failure.is_some() {
+                log.detach_from(stream);
+            }
+            self.count(record, failure, is_catching_up);
+            replies.extend(failure);
         }
         if let Some(aof) = self.aof().filter(|_| !logged.is_empty()) {
             aof.append_records(&logged, false);
@@ -367,15 +367,15 @@ impl Replication {
         keyspace: &Keyspace<'_>,
         log: &mut SlotLog,
         record: &Record<'_>,
-        (done, before): (&Result<(), ApplyError>, Position),
+        done: &Result<(), ApplyError>,
+        before: Position,
     ) -> bool {
         let (slot, is_following) = (record.slot(), matches!(log.state, ReplicaState::Following { .. }));
         match (record, done) {
-            (_, Err(ApplyError::ApplyFailure(ApplyFailure::Diverged) | ApplyError::Malformed))
-            | (Record::Begin { .. }, Ok(())) => {
+            (_, Err(ApplyError::Diverged | ApplyError::Malformed)) | (Record::Begin { .. }, Ok(())) => {
                 self.stop_logging(log, slot);
             }
-            (_, Err(ApplyError::ApplyFailure(ApplyFailure::Behind(_)))) => self.log_completeness(log, slot),
+            (_, Err(ApplyError::Behind(_))) => self.log_completeness(log, slot),
             (Record::Follow { .. }, Ok(())) if log.is_logged && log.position == before => {
                 self.log_completeness(log, slot);
             }
@@ -399,12 +399,12 @@ impl Replication {
         }
     }
 
-    fn count(&self, record: &Record<'_>, failure: &Option<ApplyFailure>, is_catching_up: bool) {
+    fn count(&self, record: &Record<'_>, failure: Option<ReplicaReply>, is_catching_up: bool) {
         match (record, failure) {
             // A partial sync can fail although nothing is wrong, for example after a key has expired.
             (_, Some(_)) if is_catching_up => return,
             (_, None) => self.counts.carried_out.fetch_add(1, Relaxed),
-            (Record::Digest { .. } | Record::Effect { .. }, Some(ApplyFailure::Diverged)) => {
+            (Record::Digest { .. } | Record::Effect { .. }, Some(ReplicaReply::Diverged { .. })) => {
                 self.counts.repaired.fetch_add(1, Relaxed)
             }
             (_, Some(_)) => return,

@@ -323,8 +323,7 @@ impl SlotLog {
     pub(super) fn skip_digests(&mut self, slot: u16) {
         let untold = |replica: &&Replica| replica.is_sent_effects() && !replica.skips_digests;
         for replica in self.replicas.iter().filter(untold) {
-            let mut record = Vec::new();
-            Record::ReplicaIncomplete { slot }.write(&mut record);
+            let mut record = Record::ReplicaIncomplete { slot }.encode();
             replica.push(&Shared::new(&mut record, 1));
         }
         self.replicas.iter_mut().for_each(|replica| replica.skips_digests = true);
@@ -365,8 +364,7 @@ impl SlotLog {
         let (position, inherited) = (self.position, self.inherited());
         let Some(replica) = self.replica(number) else { return };
         let former_epoch = inherited.unwrap_or(position.epoch);
-        let mut record = Vec::with_capacity(64);
-        Record::Follow { slot, assigned_at: replica.assigned_at, former_epoch, position }.write(&mut record);
+        let mut record = Record::Follow { slot, assigned_at: replica.assigned_at, former_epoch, position }.encode();
         if let Some(from) = replica.push(&Shared::new(&mut record, 1)) {
             replica.offered = from;
             replica.stage = Stage::Following { from };
@@ -404,8 +402,7 @@ impl SlotLog {
     pub(super) fn begin(&mut self, slot: u16, number: NodeNumber) {
         let position = self.position;
         let Some(replica) = self.replica(number) else { return };
-        let mut record = Vec::with_capacity(64);
-        Record::Begin { slot, assigned_at: replica.assigned_at, position }.write(&mut record);
+        let mut record = Record::Begin { slot, assigned_at: replica.assigned_at, position }.encode();
         if let Some(offered) = replica.push(&Shared::new(&mut record, 1)) {
             replica.offered = offered;
             replica.skips_digests = false;
@@ -417,8 +414,7 @@ impl SlotLog {
     pub(super) fn end(&mut self, slot: u16, number: NodeNumber) {
         let position = self.position;
         let Some(replica) = self.replica(number) else { return };
-        let mut record = Vec::with_capacity(64);
-        Record::End { slot, position }.write(&mut record);
+        let mut record = Record::End { slot, position }.encode();
         if let Some(from) = replica.push(&Shared::new(&mut record, 1)) {
             replica.stage = Stage::Following { from };
             replica.peer.will_be_complete(from, slot);

@@ -10,15 +10,16 @@
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_cluster::SLOT_COUNT;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::slot_log::SlotLog;
+use crate::base::per_slot::PerSlot;
 
+#[derive(Default)]
 pub(super) struct SlotLogs {
-    logs: Box<[Mutex<SlotLog>]>,
+    logs: PerSlot<Mutex<SlotLog>>,
     /// For each slot, a number of replicas that are known to hold all its changes.
-    holders: Box<[AtomicU8]>,
+    holders: PerSlot<AtomicU8>,
 }
 
 /// The lock of one slot's state.
@@ -29,13 +30,6 @@ pub(super) struct SlotLock<'l> {
 }
 
 impl SlotLogs {
-    pub(super) fn new() -> SlotLogs {
-        SlotLogs {
-            logs: (0..SLOT_COUNT).map(|_| Mutex::default()).collect(),
-            holders: (0..SLOT_COUNT).map(|_| AtomicU8::new(0)).collect(),
-        }
-    }
-
     #[inline]
     pub(super) fn get(&self, slot: u16) -> SlotLock<'_> {
         SlotLock { log: &self.logs[usize::from(slot)], holders: &self.holders[usize::from(slot)] }

@@ -68,7 +68,7 @@ impl Replication {
         let exchanging = async {
             tokio::select! {
                 () = self.send_records(host, peer, outgoing) => Ok(()),
-                ended = self.read_replies(host, peer, (base, &lease), incoming) => ended,
+                ended = self.read_replies(host, peer, base, &lease, incoming) => ended,
             }
         };
         // A panic ends the stream as a broken connection does.
@@ -160,7 +160,8 @@ impl Replication {
         &self,
         host: &dyn Host,
         peer: &Arc<Peer>,
-        (base, lease): (u64, &Arc<ReadLease>),
+        base: u64,
+        lease: &Arc<ReadLease>,
         mut incoming: mpsc::Receiver<Bytes>,
     ) -> Result<(), MalformedRecord> {
         let (mut assembler, mut last_removal) = (Assembler::default(), 0);
@@ -172,7 +173,7 @@ impl Replication {
                     // These can concern thousands of slots.
                     inline::yield_to_runtime().await;
                 }
-                self.handle_reply(host, peer, (base, lease), reply);
+                self.handle_reply(host, peer, base, lease, reply);
                 if let ReplicaReply::Processed { shortage: Some(shortage), .. } = reply
                     && peer.processed() >= last_removal
                 {
@@ -185,7 +186,7 @@ impl Replication {
         Ok(())
     }
 
-    fn handle_reply(&self, host: &dyn Host, peer: &Peer, (base, lease): (u64, &Arc<ReadLease>), reply: ReplicaReply) {
+    fn handle_reply(&self, host: &dyn Host, peer: &Peer, base: u64, lease: &Arc<ReadLease>, reply: ReplicaReply) {
         match reply {
             ReplicaReply::Processed { records, has_readers, .. } => {
                 peer.outbox.note_acknowledgement(base.saturating_add(records), has_readers);

@@ -118,11 +118,6 @@ fn owner_since(writes: &Writes, slot: u16) -> u64 {
     }
 }
 
-/// The key in Redis database 0. Groups apply to no other one.
-pub(crate) fn store_key<'k>(writes: &Writes, key: &'k [u8]) -> Key<'k> {
-    writes.core.store.key(0, forebay_cluster::slot_of(key), key)
-}
-
 /// Caches the key as absent for a moment.
 fn put_absent(keyspace: &mut Keyspace<'_>, key: &Key<'_>) {
     let fence = keyspace.begin_load(key);

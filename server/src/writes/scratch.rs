@@ -3,12 +3,13 @@
 use bytes::Bytes;
 use forebay_origin::{Loaded, Value};
 use forebay_resp::Args;
-use forebay_store::{Expiry, Key, Keyspace, Store, StoreConfig, UnixMillis, ValueRef};
+use forebay_store::{Expiry, Key, Keyspace, Store, StoreConfig, UnixMillis};
 
 use super::change::WriteSpec;
 use super::fields;
 use super::fields::ChangedField;
 use crate::base::error::CommandError;
+use crate::cache::freshness::fill;
 
 /// A copy of a key's entry, encoded, on which a command can run.
 pub struct Copied {
@@ -24,7 +25,8 @@ impl Copied {
     pub fn of(
         keyspace: &mut Keyspace<'_>,
         key: &Key<'_>,
-        (spec, args): (WriteSpec, Args<'_>),
+        spec: WriteSpec,
+        args: Args<'_>,
         wants_entry: bool,
     ) -> Option<Copied> {
         let deadline = keyspace.deadline(key)?;
@@ -132,18 +134,7 @@ pub fn run(
 
 /// The key's value. `None` also for a stream, which no group can have.
 pub(crate) fn value(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<Value> {
-    let copy = Bytes::copy_from_slice;
-    Some(match keyspace.peek(key)?.value() {
-        ValueRef::String(string) => Value::String(string.to_vec().into()),
-        ValueRef::Hash(hash) => Value::Hash(hash.iter().map(|(field, value)| (copy(field), copy(value))).collect()),
-        ValueRef::Stream(_) => return None,
-        ValueRef::List(list) => Value::List(list.iter().map(copy).collect()),
-        ValueRef::Set(set) => {
-            let mut digits = itoa::Buffer::new();
-            Value::Set(set.iter().map(|member| copy(member.as_bytes(&mut digits))).collect())
-        }
-        ValueRef::SortedSet(set) => Value::SortedSet(set.iter().map(|(member, score)| (copy(member), score)).collect()),
-    })
+    fill::copy_value(keyspace.peek(key)?.value())
 }
 
 /// Encodes a value as the entry that the store would have if a client had set the value.

@@ -95,15 +95,13 @@ pub async fn settle(writes: &Writes, change: OriginWrite, turn: Turn) -> Result<
 /// Ends a write that failed. `forgets` is true if the database may have the change: then the cache
 /// removes the key.
 fn give_up(writes: &Writes, change: &OriginWrite, forgets: bool) {
-    let key = key_of(writes, change);
-    let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
+    let key = writes.core.key_in_db0(&change.key);
+    let mut keyspace = writes.core.lock_slot(key.slot());
     let _as_before = keyspace.end_load(&key, &change.fence);
     if forgets && writes.core.roles.get(key.slot()).owns() {
         keyspace.void_loads(&key);
         keyspace.discard(&key);
-        if let Some(member) = writes.core.member() {
-            member.replication.record_entry(&mut keyspace, &key);
-        }
+        writes.core.replicate(&mut keyspace, &key);
     }
 }
 
@@ -130,29 +128,26 @@ async fn store(
     receiver: Option<&EntryReceiver<'_>>,
 ) -> AcceptedChange {
     let rows = written.rows;
-    let (mut recorded, fence, mut former) = match remove_old_value(writes, change, written, receiver) {
-        CachedState::Moved => {
-            return AcceptedChange { rows, recorded: Recorded::default(), has_moved: true };
-        }
-        CachedState::Owned { recorded, fence, former } => (recorded, fence, former),
+    let CachedState::Owned { mut recorded, fence, mut former } = remove_old_value(writes, change, written, receiver)
+    else {
+        return AcceptedChange { rows, recorded: Recorded::default(), has_moved: true };
     };
     let Some(fence) = fence else {
         free(writes, former);
         return AcceptedChange { rows, recorded, has_moved: false };
     };
     if let (Some(member), false) = (writes.core.member(), recorded.is_empty()) {
-        let limit = writes.cache.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
+        let limit = writes.cache.load_timeout();
         let gone = tokio::time::timeout(limit, member.replication.held_by_all(&recorded)).await;
         if gone != Ok(true) {
-            let key = key_of(writes, change);
-            let _not_stored =
-                writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()).end_load(&key, &fence);
+            let key = writes.core.key_in_db0(&change.key);
+            let _not_stored = writes.core.lock_slot(key.slot()).end_load(&key, &fence);
             // If the slot has moved, the new owner removes the key. If a replica is slow, the
             // client's reply waits for it.
             return AcceptedChange { rows, recorded, has_moved: gone == Ok(false) };
         }
     }
-    let (key, now) = (key_of(writes, change), writes.core.clock.unix_millis());
+    let (key, now) = (writes.core.key_in_db0(&change.key), writes.core.clock.unix_millis());
     let room = make_room(&writes.upkeep, now);
     let mut keyspace = writes.core.store.lock(key.slot(), now);
     let is_untouched = keyspace.end_load(&key, &fence) == FillOutcome::Stored;
@@ -165,8 +160,8 @@ async fn store(
         && is_missing
         && rules_to_keep(writes, &key, change, written, keyspace.now())
             .is_some_and(|rules| put(&mut keyspace, &key, change, &mut former, rules.kept_if(room)));
-    if let Some(member) = writes.core.member().filter(|_| is_stored) {
-        recorded.absorb(&member.replication.record_entry(&mut keyspace, &key));
+    if is_stored {
+        recorded.absorb(&writes.core.replicate(&mut keyspace, &key));
     }
     let mut garbage = std::mem::take(keyspace.garbage());
     drop(keyspace);
@@ -182,8 +177,8 @@ fn remove_old_value(
     written: &Written,
     receiver: Option<&EntryReceiver<'_>>,
 ) -> CachedState {
-    let key = key_of(writes, change);
-    let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
+    let key = writes.core.key_in_db0(&change.key);
+    let mut keyspace = writes.core.lock_slot(key.slot());
     let mut kept = receiver.and_then(EntryReceiver::take);
     let is_untouched = keyspace.end_load(&key, &change.fence) == FillOutcome::Stored;
     // A slot that is being handed over still belongs to this node: the handover waits for the end
@@ -203,8 +198,7 @@ fn remove_old_value(
     };
     free(writes, kept);
     keyspace.discard(&key);
-    let recorded =
-        writes.core.member().map(|member| member.replication.record_entry(&mut keyspace, &key)).unwrap_or_default();
+    let recorded = writes.core.replicate(&mut keyspace, &key);
     // Meanwhile a load may have stored a later commit of another writer, and a client may have seen
     // it. Then the written value is not stored.
     let loaded = writes.cache.freshness.recent.seen_by_entry(key.slot(), key.bytes());
@@ -299,9 +293,4 @@ fn free(writes: &Writes, entry: Option<OwnedEntry>) {
     if let Some(entry) = entry {
         writes.core.reclaimer.take_over(&mut entry.into_garbage());
     }
-}
-
-/// The key in Redis database 0. Groups apply to no other one.
-fn key_of<'c>(writes: &Writes, change: &'c OriginWrite) -> Key<'c> {
-    writes.core.store.key(0, forebay_cluster::slot_of(&change.key), &change.key)
 }

@@ -24,12 +24,16 @@ struct Watch {
     backward: i64,
 }
 
-impl ClockSteps {
-    /// A step counts as recent for as long as its size, plus `margin`.
-    pub fn new(margin: Duration) -> ClockSteps {
-        let watch = Watch { margin: margin.as_millis() as i64, ..Watch::default() };
+impl Default for ClockSteps {
+    fn default() -> ClockSteps {
+        let watch = Watch { margin: ClockSteps::MARGIN.as_millis() as i64, ..Watch::default() };
         ClockSteps { start: Instant::now(), watch: Mutex::new(watch) }
     }
+}
+
+impl ClockSteps {
+    /// A step counts as recent for its own size and this margin, which outlasts a read lease.
+    pub const MARGIN: Duration = Duration::from_millis(400);
 
     /// Reads the clocks, and returns true if a step in either direction is recent.
     pub fn has_recent(&self) -> bool {

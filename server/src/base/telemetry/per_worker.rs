@@ -21,6 +21,7 @@ pub struct PerWorker {
 }
 
 /// One thread's statistics.
+#[derive(Default)]
 pub struct WorkerCounters {
     commands: Box<[CommandCounters]>,
     bytes_in: AtomicU64,
@@ -135,14 +136,8 @@ impl PerWorker {
 
 impl WorkerCounters {
     fn new(commands: usize) -> WorkerCounters {
-        WorkerCounters {
-            commands: std::iter::repeat_with(CommandCounters::default).take(commands).collect(),
-            bytes_in: AtomicU64::new(0),
-            bytes_out: AtomicU64::new(0),
-            reads: AtomicU64::new(0),
-            writes: AtomicU64::new(0),
-            replica_reads: AtomicU64::new(0),
-        }
+        let commands = std::iter::repeat_with(CommandCounters::default).take(commands).collect();
+        WorkerCounters { commands, ..WorkerCounters::default() }
     }
 
     /// Counts a command that ran for `nanos` nanoseconds.

@@ -58,7 +58,7 @@ pub(crate) struct EventHandler {
     to_invalidate: Mutex<PendingUpdate>,
     /// The feeds' checkpoints, for a node without a cluster. They are lost with the process, and so
     /// are its loaded values.
-    checkpoints: Mutex<Vec<(Feed, Checkpoint)>>,
+    checkpoints: Mutex<[Option<Checkpoint>; 3]>,
     /// The latest epoch that all members are known to have reached.
     reached: AtomicU64,
     /// For each feed, true from a panic until its groups are declared unfollowed.
@@ -115,7 +115,7 @@ impl EventHandler {
     pub(super) async fn claim(&self) {
         let Some(member) = self.driver.cache.core.member() else { return };
         let number = *member.membership.number().borrow();
-        let state = Arc::clone(&member.membership.state().borrow());
+        let state = member.state();
         let is_up = number.and_then(|number| state.member(number)).is_some_and(|it| it.status == MemberStatus::Up);
         if is_up
             && state.feed_leader() != number
@@ -129,15 +129,9 @@ impl EventHandler {
     pub(super) fn checkpoint(&self, feed: Feed) -> Option<Checkpoint> {
         match self.driver.cache.core.member() {
             Some(member) => {
-                let state = Arc::clone(&member.membership.state().borrow());
-                state.facts().about(Subject::Checkpoint, feed.as_str()).and_then(Checkpoint::from_text)
+                member.state().facts().about(Subject::Checkpoint, feed.as_str()).and_then(Checkpoint::from_text)
             }
-            None => self
-                .checkpoints
-                .lock()
-                .iter()
-                .find(|(known, _)| *known == feed)
-                .map(|(_, checkpoint)| checkpoint.clone()),
+            None => self.checkpoints.lock()[feed as usize].clone(),
         }
     }
 
@@ -184,23 +178,23 @@ impl EventHandler {
                 }
                 FeedEvent::Barrier(barrier) => {
                     handler.await_present_epoch().await;
-                    handler.driver.cache.freshness.count(|counts| &counts.barriers);
+                    handler.driver.cache.freshness.counts.barriers.fetch_add(1, Relaxed);
                     Handled::Barrier(barrier)
                 }
                 FeedEvent::Gap(Gap { groups, reason, checkpoint, position, is_expected, .. }) => {
                     let feed_name = feed.as_str();
-                    match is_expected {
-                        true if groups.iter().all(|group| is_learned_name(group)) => {}
-                        true => info!(
-                            feed = feed_name,
-                            ?groups,
-                            "entries that these groups have loaded so far are invalidated: {reason}"
-                        ),
-                        false => warn!(
+                    if !is_expected {
+                        warn!(
                             feed = feed_name,
                             ?groups,
                             "changes may have been missed, so all entries of these groups are invalidated: {reason}"
-                        ),
+                        );
+                    } else if !groups.iter().all(|group| is_learned_name(group)) {
+                        info!(
+                            feed = feed_name,
+                            ?groups,
+                            "entries that these groups have loaded so far are invalidated: {reason}"
+                        );
                     }
                     if !handler.has(Guard::Gaps) {
                         return Handled::UpTo(position);
@@ -293,7 +287,7 @@ impl EventHandler {
             next.groups.extend(origin.groups().unfollowed().filter(|_| server.former.is_some()).map(str::to_owned));
             next.server = Some(server);
         }
-        if let Some(groups) = self.driver.cache.origin.as_ref().map(|origin| origin.groups()) {
+        if let Some(groups) = self.driver.cache.served_groups() {
             // A removed query's name is never reused, so it needs no counter in the cluster's state.
             next.groups.retain(|name| !is_learned_name(name) || groups.rules_named(name).is_some());
         }
@@ -316,8 +310,7 @@ impl EventHandler {
                 }
                 let mut checkpoints = self.checkpoints.lock();
                 for (feed, checkpoint) in next.checkpoints {
-                    checkpoints.retain(|(known, _)| *known != feed);
-                    checkpoints.push((feed, checkpoint));
+                    checkpoints[feed as usize] = Some(checkpoint);
                 }
             }
         }

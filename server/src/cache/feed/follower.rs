@@ -74,8 +74,7 @@ impl Follower {
         let Some(origin) = &cache.origin else { return };
         let mut reported = None;
         if let Some(member) = cache.core.member() {
-            let state = Arc::clone(&member.membership.state().borrow());
-            feed_facts::apply(origin, &state).await;
+            feed_facts::apply(origin, &member.state()).await;
         }
         loop {
             let mut config = forebay_feed::FeedConfig::of(origin, self.term, self.checkpoint());

@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::membership::groups::{Audited, AuditedGroups};
-use forebay_cluster::slot_of;
 use forebay_origin::{AuditConnection, Feed, Origin, Rules, Value, shown_key};
 use forebay_store::{Key, Keyspace, Presence, UnixMillis};
 use tracing::warn;
@@ -83,7 +82,7 @@ impl<'n> Audit<'n> {
     }
 
     async fn judge(&mut self, name: &Bytes, rules: &Rules, feed: Feed) -> Result<Verdict, String> {
-        let key = self.cache.core.store.key(0, slot_of(name), name);
+        let key = self.cache.core.key_in_db0(name);
         let Some((filled_at, cached)) = self.read(&key) else { return Ok(Verdict::Gone) };
         let loaded = self.load(name).await?;
         if loaded == cached {
@@ -115,16 +114,16 @@ impl<'n> Audit<'n> {
     }
 
     fn read(&self, key: &Key<'_>) -> Option<(UnixMillis, Option<Value>)> {
-        let mut keyspace = self.cache.core.store.lock(key.slot(), self.cache.core.clock.unix_millis());
+        let mut keyspace = self.cache.core.lock_slot(key.slot());
         let filled_at = self.filled_at(&mut keyspace, key)?;
-        let value = keyspace.peek(key).and_then(|entry| difference::copy(entry.value()));
+        let value = keyspace.peek(key).and_then(|entry| super::fill::copy_value(entry.value()));
         drop(keyspace);
         Some((filled_at, value.map(difference::normalized)))
     }
 
     /// False if the key has another entry by now, or none.
     fn remove(&self, key: &Key<'_>, filled_at: UnixMillis) -> bool {
-        let mut keyspace = self.cache.core.store.lock(key.slot(), self.cache.core.clock.unix_millis());
+        let mut keyspace = self.cache.core.lock_slot(key.slot());
         let is_same = self.filled_at(&mut keyspace, key) == Some(filled_at);
         if is_same {
             // A read replica must not bring the old value back.

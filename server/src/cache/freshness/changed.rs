@@ -2,6 +2,7 @@
 //! key's entry.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use forebay_origin::{Origin, Xid};
@@ -27,7 +28,7 @@ pub struct ReportedChange {
 /// group's keys.
 pub fn apply(cache: &Cache, keyspace: &mut Keyspace<'_>, key: &Key<'_>, change: ReportedChange) -> bool {
     let freshness = &cache.freshness;
-    freshness.count(|counts| &counts.changed);
+    freshness.counts.changed.fetch_add(1, Relaxed);
     if let Some(committed_at) = change.committed_at {
         freshness.delays.add(u64::try_from(unix_micros() - committed_at).unwrap_or_default());
     }
@@ -46,7 +47,7 @@ pub fn apply(cache: &Cache, keyspace: &mut Keyspace<'_>, key: &Key<'_>, change: 
         return false;
     }
     if (survives || !cache.core.guards.has(Guard::Drop)) && is_there {
-        freshness.count(|counts| &counts.survived);
+        freshness.counts.survived.fetch_add(1, Relaxed);
         return false;
     }
     freshness.refreshes.changed(cache.origin.as_deref(), keyspace, key, now);
@@ -60,7 +61,7 @@ pub fn apply(cache: &Cache, keyspace: &mut Keyspace<'_>, key: &Key<'_>, change: 
         if let Some(member) = cache.core.member() {
             member.replication.record_eviction(key.slot(), key.db(), key.bytes());
         }
-        freshness.count(|counts| &counts.dropped);
+        freshness.counts.dropped.fetch_add(1, Relaxed);
         if let Some(origin) = &cache.origin {
             origin.count_usage(key.bytes(), |usage| &usage.invalidated_keys, 1);
         }

@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// The range from each power of two to the next has eight buckets of equal width. So a quantile is
 /// accurate to an eighth of its value.
-const PARTS_BITS: u32 = 3;
-const PARTS: u64 = 1 << PARTS_BITS;
+const SUB_BUCKET_BITS: u32 = 3;
+const SUB_BUCKETS: u64 = 1 << SUB_BUCKET_BITS;
 
 /// The number of powers of two that have buckets. They cover delays of up to 2^36 µs, which is
 /// nineteen hours. Longer delays are counted in the last bucket.
 const POWERS: u32 = 36;
 
-const BUCKETS: usize = (POWERS * PARTS as u32) as usize;
+const BUCKETS: usize = (POWERS * SUB_BUCKETS as u32) as usize;
 
 /// The number of delays in each bucket.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl Delays {
     /// The number of delays of 0 to 1 µs, of 2 to 3 µs, of 4 to 7 µs, and so on. The numbers are
     /// not cumulative.
     pub fn by_powers(&self) -> Vec<u64> {
-        self.counts.chunks(PARTS as usize).map(|parts| parts.iter().map(|count| count.load(Relaxed)).sum()).collect()
+        self.counts.chunks(SUB_BUCKETS as usize).map(|row| row.iter().map(|count| count.load(Relaxed)).sum()).collect()
     }
 }
 
@@ -67,17 +67,17 @@ impl Delays {
 fn bucket(micros: u64) -> usize {
     let micros = micros.clamp(1, (1 << POWERS) - 1);
     let power = micros.ilog2();
-    let part = match power.checked_sub(PARTS_BITS) {
-        Some(shift) => (micros >> shift) & (PARTS - 1),
-        None => (micros << (PARTS_BITS - power)) & (PARTS - 1),
+    let sub_bucket = match power.checked_sub(SUB_BUCKET_BITS) {
+        Some(shift) => (micros >> shift) & (SUB_BUCKETS - 1),
+        None => (micros << (SUB_BUCKET_BITS - power)) & (SUB_BUCKETS - 1),
     };
-    (u64::from(power) * PARTS + part) as usize
+    (u64::from(power) * SUB_BUCKETS + sub_bucket) as usize
 }
 
 /// The highest delay that falls into the bucket, in microseconds.
 fn bound(bucket: usize) -> u64 {
-    let (power, part) = (bucket as u64 / PARTS, bucket as u64 % PARTS);
-    let above = ((PARTS + part + 1) << power).div_ceil(PARTS);
+    let (power, sub_bucket) = (bucket as u64 / SUB_BUCKETS, bucket as u64 % SUB_BUCKETS);
+    let above = ((SUB_BUCKETS + sub_bucket + 1) << power).div_ceil(SUB_BUCKETS);
     above.saturating_sub(1).max(1 << power)
 }
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_origin::{GroupId, LoadError, Loaded, Refresh, Rules as GroupRules, Value};
-use forebay_store::{Fence, Fill, FillOutcome, FillValue, Key, Keyspace, Presence, ReadOptions, UnixMillis};
+use forebay_store::{Fence, Fill, FillOutcome, FillValue, Key, Keyspace, Presence, ReadOptions, UnixMillis, ValueRef};
 use smallvec::SmallVec;
 
 use super::watermark::{LEAST_LIMIT, longest_lifetime};
@@ -152,9 +152,10 @@ pub(crate) fn store(
     rules: Rules,
     fence: &Fence,
 ) -> FillOutcome {
-    match rules.keep {
-        true => with_value(value, |value| keyspace.fill(key, value, rules.fill, fence)),
-        false => keyspace.end_load(key, fence),
+    if rules.keep {
+        with_value(value, |value| keyspace.fill(key, value, rules.fill, fence))
+    } else {
+        keyspace.end_load(key, fence)
     }
 }
 
@@ -275,6 +276,19 @@ impl<'k> UsedOnce<'k> {
             }
         }
     }
+}
+
+/// Copies a stored value into the form that a load returns. `None` for a stream, which no group loads.
+pub(crate) fn copy_value(value: ValueRef<'_>) -> Option<Value> {
+    let (own, mut digits) = (Bytes::copy_from_slice, itoa::Buffer::new());
+    Some(match value {
+        ValueRef::String(text) => Value::String(text.to_vec().into()),
+        ValueRef::Hash(hash) => Value::Hash(hash.iter().map(|(field, value)| (own(field), own(value))).collect()),
+        ValueRef::List(list) => Value::List(list.iter().map(own).collect()),
+        ValueRef::Set(set) => Value::Set(set.iter().map(|member| own(member.as_bytes(&mut digits))).collect()),
+        ValueRef::SortedSet(set) => Value::SortedSet(set.iter().map(|(member, score)| (own(member), score)).collect()),
+        ValueRef::Stream(_) => return None,
+    })
 }
 
 fn with_value<R>(value: Option<&Value>, put: impl FnOnce(Option<FillValue<'_>>) -> R) -> R {

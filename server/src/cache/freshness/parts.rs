@@ -83,7 +83,7 @@ pub(super) fn enter(cache: &Cache, rules: &Rules, key: &[u8]) -> Vec<Vec<u8>> {
 /// Enters the keys of a client's write. Call it with their shards locked.
 #[cold]
 pub fn enter_written(cache: &Cache, keys: &[Key<'_>]) {
-    let Some(groups) = cache.origin.as_ref().map(|origin| origin.groups()) else { return };
+    let Some(groups) = cache.served_groups() else { return };
     for key in keys.iter().filter(|key| key.db() == 0) {
         if let Some(rules) = groups.rules_of(key.bytes()) {
             enter(cache, rules, key.bytes());
@@ -198,8 +198,8 @@ fn purge_some(cache: &Cache, last: Option<Member>, makes_room: bool) -> Option<M
     let mut members: Vec<Member> =
         index.lock().members.range(rest).take(PURGE_STEP).map(|(it, _)| it.clone()).collect();
     for (_, name) in members.iter().filter(|_| makes_room && rand::random_ratio(1, DROPPED_SHARE as u32)) {
-        let key = cache.core.store.key(0, slot_of(name), name);
-        let mut keyspace = cache.core.store.lock(key.slot(), cache.core.clock.unix_millis());
+        let key = cache.core.key_in_db0(name);
+        let mut keyspace = cache.core.lock_slot(key.slot());
         if cache.core.roles.get(key.slot()).serves() && keyspace.filled_by(&key).is_some() {
             super::sweep::drop_entry(cache, &mut keyspace, &key);
         }
@@ -211,8 +211,8 @@ fn purge_some(cache: &Cache, last: Option<Member>, makes_room: bool) -> Option<M
 fn purge_members(cache: &Cache, members: &[Member]) {
     let (index, now) = (&cache.freshness.parts.index, Instant::now());
     for member in members {
-        let key = cache.core.store.key(0, slot_of(&member.1), &member.1);
-        let mut keyspace = cache.core.store.lock(key.slot(), cache.core.clock.unix_millis());
+        let key = cache.core.key_in_db0(&member.1);
+        let mut keyspace = cache.core.lock_slot(key.slot());
         let is_there = keyspace.filled_by(&key).is_some() || keyspace.peek(&key).is_some();
         let mut index = index.lock();
         match index.members.get_mut(member).map(|state| &mut state.missing_since) {

@@ -199,8 +199,7 @@ impl RecentChanges {
 
     /// True if a load has seen all remembered changes of the key.
     pub fn sees_changes(&self, slot: u16, key: &[u8], snapshot: &Snapshot) -> bool {
-        let section = self.section(slot).lock();
-        section.changed.get(key).is_none_or(|(xids, _)| xids.iter().all(|xid| snapshot.sees(*xid)))
+        self.section(slot).lock().sees_changes(key, snapshot)
     }
 
     /// Notes that a value which [`Self::admits`] has accepted is now the key's entry.
@@ -263,7 +262,7 @@ impl RecentChanges {
         now: Instant,
     ) -> bool {
         let mut section = self.section(slot).lock();
-        let sees_all = section.changed.get(key).is_none_or(|(xids, _)| xids.iter().all(|xid| snapshot.sees(*xid)));
+        let sees_all = section.sees_changes(key, snapshot);
         let admitted = sees_all && section.floor(slot).is_before(began) && snapshot.in_progress().len() <= MAX_UNSEEN;
         if admitted {
             let entry = Some((Arc::clone(snapshot), now));
@@ -349,6 +348,10 @@ impl Section {
         self.floors[place(slot)]
     }
 
+    fn sees_changes(&self, key: &[u8], snapshot: &Snapshot) -> bool {
+        self.changed.get(key).is_none_or(|(xids, _)| xids.iter().all(|xid| snapshot.sees(*xid)))
+    }
+
     fn load_of_entry(&self, key: &[u8]) -> Option<(&Arc<Snapshot>, Instant)> {
         let (loads, _) = self.loaded.get(key)?;
         loads.entry.as_ref().map(|(snapshot, at)| (snapshot, *at))
@@ -408,7 +411,7 @@ impl Section {
     /// True if the load has seen the remembered changes of the key.
     fn is_seen(&mut self, slot: u16, key: &[u8], load: LoadFacts<'_>, now: Instant) -> bool {
         let Some(snapshot) = &load.loaded.snapshot else { return true };
-        let is_seen = self.changed.get(key).is_none_or(|(xids, _)| xids.iter().all(|xid| snapshot.sees(*xid)));
+        let is_seen = self.sees_changes(key, snapshot);
         if !is_seen && load.loaded.target == Some(PRIMARY) {
             self.forget_undone(slot, key, snapshot, load.began, now);
         }

@@ -56,7 +56,7 @@ pub fn allow_for_former_clock(cache: &Cache) {
 
 pub fn revalidate_all(cache: &Cache) {
     for slot in 0..SLOT_COUNT {
-        mark_for_revalidation(cache, &mut cache.core.store.lock(slot, cache.core.clock.unix_millis()), slot);
+        mark_for_revalidation(cache, &mut cache.core.lock_slot(slot), slot);
     }
 }
 
@@ -86,7 +86,7 @@ fn drop_former(cache: &Cache, keyspace: &mut Keyspace<'_>, keys: &[Key<'_>], wri
         if is_there_and_former(cache, &groups, keyspace, key) {
             drop_entry(cache, keyspace, key);
         }
-        if writes && let Some(rules) = invalidated_rules(cache, &groups, key.slot(), (key.db(), key.bytes())) {
+        if writes && let Some(rules) = invalidated_rules(cache, &groups, key.slot(), key.db(), key.bytes()) {
             cache.groups.invalidated.note_write(key, rules.definition);
         }
     }
@@ -96,7 +96,7 @@ fn is_there_and_former(cache: &Cache, groups: &Groups, keyspace: &mut Keyspace<'
     let filled_by = keyspace.filled_by(key);
     let is_there = filled_by.is_some() || keyspace.peek(key).is_some();
     is_there
-        && is_former(cache, groups, key.slot(), (key.db(), key.bytes()), filled_by.map(|it| (it, keyspace.times(key))))
+        && is_former(cache, groups, key.slot(), key.db(), key.bytes(), filled_by.map(|it| (it, keyspace.times(key))))
         && !is_pending(cache, keyspace, key)
 }
 
@@ -108,22 +108,22 @@ fn is_pending(cache: &Cache, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool
 
 /// True if another definition than the key's present one has loaded the entry, or a client has
 /// changed it before its group was invalidated. The application's own keys stay.
-fn is_former(cache: &Cache, groups: &Groups, slot: u16, key: (u16, &[u8]), fill: Option<(u16, Stamp)>) -> bool {
+fn is_former(cache: &Cache, groups: &Groups, slot: u16, db: u16, key: &[u8], fill: Option<(u16, Stamp)>) -> bool {
     match fill {
         Some((_, Stamp { deadline: Some(at), .. })) if at <= cache.groups.expired_before.load(Relaxed) => true,
         Some((definition, times)) => groups
-            .rules_of(key.1)
+            .rules_of(key)
             .is_none_or(|rules| rules.definition != definition || lives_too_long(cache, rules, times)),
         None => {
-            invalidated_rules(cache, groups, slot, key)
-                .is_some_and(|rules| !cache.groups.invalidated.is_written_since(slot, key.1, rules.definition))
-                && cache.groups.rules_of_row(groups, key.1).is_some()
+            invalidated_rules(cache, groups, slot, db, key)
+                .is_some_and(|rules| !cache.groups.invalidated.is_written_since(slot, key, rules.definition))
+                && cache.groups.rules_of_row(groups, key).is_some()
         }
     }
 }
 
 /// The rules of the key's group, if that group was invalidated and the slot was not searched since.
-fn invalidated_rules<'g>(cache: &Cache, groups: &'g Groups, slot: u16, (db, key): (u16, &[u8])) -> Option<&'g Rules> {
+fn invalidated_rules<'g>(cache: &Cache, groups: &'g Groups, slot: u16, db: u16, key: &[u8]) -> Option<&'g Rules> {
     // Groups apply to database 0 only. Entries of pending writes are kept in another one.
     let rules = groups.rules_of(key).filter(|_| db == 0)?;
     let Rules { group, .. } = rules;
@@ -150,9 +150,10 @@ async fn revalidate_slots(cache: &Cache) -> Infallible {
         cache.groups.has_marks.notified().await;
         let mut search = Search::default();
         while search.turn(cache) {
-            match cache.core.is_upkeep_paused(cache.core.clock.unix_millis()) {
-                true => tokio::time::sleep(PAUSED_RETRY).await,
-                false => pauses.pause().await,
+            if cache.core.is_upkeep_paused(cache.core.clock.unix_millis()) {
+                tokio::time::sleep(PAUSED_RETRY).await;
+            } else {
+                pauses.pause().await;
             }
         }
     }
@@ -211,7 +212,7 @@ impl Search {
             return;
         }
         let slot = self.slot;
-        let mut keyspace = cache.core.store.lock(slot, cache.core.clock.unix_millis());
+        let mut keyspace = cache.core.lock_slot(slot);
         let walk = self.walk.unwrap_or_else(|| Walk::begin(cache));
         let next = check_some(cache, &mut keyspace, slot, walk.cursor);
         self.walk = next.map(|cursor| Walk { cursor, ..walk });
@@ -238,13 +239,8 @@ fn check_some(cache: &Cache, keyspace: &mut Keyspace<'_>, slot: u16, cursor: Slo
     let (mut seen, has_parts) = (0, cache.has_parts());
     let next = keyspace.visit_slot(slot, cursor, &mut |stored| {
         seen += 1;
-        if is_former(
-            cache,
-            &groups,
-            slot,
-            (stored.db(), stored.key()),
-            stored.filled_by().map(|it| (it, stored.times())),
-        ) {
+        let fill = stored.filled_by().map(|definition| (definition, stored.times()));
+        if is_former(cache, &groups, slot, stored.db(), stored.key(), fill) {
             former.push((stored.db(), stored.key().into()));
         } else if has_parts
             && stored.db() == 0

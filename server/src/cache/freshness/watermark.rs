@@ -116,7 +116,7 @@ pub async fn watch(cache: Arc<Cache>) -> Infallible {
 }
 
 async fn watch_clock(cache: &Cache, origin: &Origin) -> Infallible {
-    let (mut ticks, own) = (beat::every(CHECK_INTERVAL), ClockSteps::new(Duration::ZERO));
+    let (mut ticks, own) = (beat::every(CHECK_INTERVAL), ClockSteps::default());
     let steps = cache.core.member().map_or(&own, |member| &member.replication.clock_steps);
     loop {
         let has_stepped_back = steps.take_backward() > CLOCK_STEP;

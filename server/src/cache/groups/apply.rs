@@ -33,7 +33,7 @@ impl GroupsService {
         else {
             return Err(refused("this node is not a member of a cluster yet", "wait until its /ready answers 200"));
         };
-        let state = Arc::clone(&member.membership.state().borrow());
+        let state = member.state();
         let wanted = Arc::new(wanted);
         let reading = (Arc::clone(&state), Arc::clone(&wanted));
         let own = Arc::new(compute(move || wanted_groups(&reading.0, &reading.1)).await?);
@@ -44,11 +44,8 @@ impl GroupsService {
         };
         for _ in 0..if wanted.set.is_some() { ATTEMPTS } else { 1 } {
             // A rollback of all groups must not undo a change that has arrived during the check.
-            let base = if wanted.set.is_some() || wanted.restores.is_none() {
-                Arc::clone(&member.membership.state().borrow())
-            } else {
-                Arc::clone(&state)
-            };
+            let is_on_latest = wanted.set.is_some() || wanted.restores.is_none();
+            let base = if is_on_latest { member.state() } else { Arc::clone(&state) };
             if let Some(mut applied) = self.attempt(&member.membership, base, &own, &wanted).await? {
                 applied.notes.extend(notes);
                 return Ok(applied);
@@ -60,7 +57,7 @@ impl GroupsService {
     /// The groups that differ from the present ones, and a few with a known problem. A rollback leaves
     /// these out, because a broken group that stays must not prevent it.
     fn to_check(&self, groups: &[GroupConfig], wanted: &ApplyGroups) -> Vec<GroupConfig> {
-        let (present, agreed) = (self.cache.origin.as_ref().map(|origin| origin.groups()), self.cache.groups.agreed());
+        let (present, agreed) = (self.cache.served_groups(), self.cache.groups.agreed());
         let warnings = self.cache.warnings.missing_indexes();
         let [faulty, warned] =
             [&agreed.diagnostics, &warnings].map(|all| BTreeSet::from_iter(all.iter().filter_map(Diagnostic::group)));
@@ -92,7 +89,7 @@ impl GroupsService {
         own: &Arc<GroupSets>,
         wanted: &Arc<ApplyGroups>,
     ) -> Result<Option<AppliedGroups>, GroupsError> {
-        let (used, former) = (self.cache.origin.as_ref().map(|origin| origin.groups()), version_of(&state));
+        let (used, former) = (self.cache.served_groups(), version_of(&state));
         let present = used.as_ref().map_or_else(|| self.present(), |used| used.iter().cloned().collect());
         let (is_agreed, own_groups, request) =
             (used.map(|used| used.version()) == former, Arc::clone(own), Arc::clone(wanted));

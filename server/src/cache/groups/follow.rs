@@ -138,9 +138,8 @@ impl Follower {
     /// Waits until the databases have checked the groups that were taken over last. Waits for ever
     /// if no check is under way.
     pub async fn checked(&mut self) {
-        match self.check.join_next().await {
-            Some(_) => {}
-            None => std::future::pending().await,
+        if self.check.join_next().await.is_none() {
+            std::future::pending().await
         }
     }
 

@@ -17,9 +17,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use arc_swap::ArcSwap;
-use forebay_cluster::SLOT_COUNT;
 use forebay_store::{Key, Keyspace};
 use parking_lot::Mutex;
+
+use crate::base::per_slot::PerSlot;
 
 /// The limit on the remembered names of written keys, in bytes. A search takes seconds at most, so
 /// only clients that write hundreds of thousands of keys in this time reach the limit. Further keys
@@ -27,13 +28,14 @@ use parking_lot::Mutex;
 const MAX_WRITTEN_BYTES: usize = 16 << 20;
 
 /// The invalidated groups at this node.
+#[derive(Default)]
 pub(crate) struct InvalidatedGroups {
     /// The generation of each group, as the cluster has agreed on it; `None` until the first state
     /// is known.
     generations: Mutex<Option<HashMap<String, u16>>>,
     times: ArcSwap<Times>,
     /// For each slot, the number of the last invalidation for which it was searched.
-    searched: Box<[AtomicU64]>,
+    searched: PerSlot<AtomicU64>,
     written: Mutex<Written>,
     /// The number of [`GroupsChange`]s under way.
     changes: AtomicUsize,
@@ -136,18 +138,6 @@ impl InvalidatedGroups {
         let mut written = self.written.lock();
         if let Some(keys) = written.by_slot.remove(&slot) {
             written.bytes -= keys.keys().map(|key| key.len()).sum::<usize>();
-        }
-    }
-}
-
-impl Default for InvalidatedGroups {
-    fn default() -> Self {
-        InvalidatedGroups {
-            generations: Mutex::default(),
-            times: ArcSwap::default(),
-            searched: (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect(),
-            written: Mutex::default(),
-            changes: AtomicUsize::new(0),
         }
     }
 }

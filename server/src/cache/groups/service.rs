@@ -35,7 +35,7 @@ impl GroupsHandler for GroupsService {
 
     fn warm(&self, WarmGroup { name, begins }: WarmGroup) -> Result<Warming, GroupsError> {
         if begins {
-            let groups = self.cache.origin.as_ref().map(|origin| origin.groups());
+            let groups = self.cache.served_groups();
             let rules = groups.as_ref().and_then(|groups| groups.rules_named(&name));
             self.warmings.begin(&self.driver, rules.ok_or_else(|| no_group(&name))?.clone());
         }
@@ -67,7 +67,7 @@ impl GroupsHandler for GroupsService {
         let state = self.cache.core.cluster.as_ref().map(|cluster| Arc::clone(&cluster.state().borrow()));
         let agreed = state.as_ref().and_then(|state| state.groups());
         let sets = agreed.map(|agreed| sets_in(&agreed.text)).unwrap_or_default();
-        let served = self.cache.origin.as_ref().map(|origin| origin.groups());
+        let served = self.cache.served_groups();
         let rules = served.iter().flat_map(|groups| groups.rules());
         let derived: HashMap<&str, &Derived> =
             rules.filter_map(|it| Some((&*it.group.name, it.derived.as_deref()?))).collect();

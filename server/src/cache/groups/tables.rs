@@ -77,11 +77,8 @@ pub async fn watch(driver: &CacheDriver) -> Infallible {
 
 /// The position of the feed `wal`, while it works.
 fn end_of_log(cache: &Cache) -> Option<FeedPosition> {
-    let feeds = cache.freshness.feeds().into_iter();
-    feeds
-        .filter(|(feed, status)| *feed == Feed::Wal && status.state == FeedState::Following)
-        .map(|(_, it)| it.read)
-        .next()
+    let status = cache.freshness.view_of(Feed::Wal)?.status();
+    (status.state == FeedState::Following).then_some(status.read)
 }
 
 async fn announce(cache: &Cache) -> bool {

@@ -235,19 +235,15 @@ async fn agree(cache: &Cache, change: Change) -> Result<(), String> {
 
 /// A feed leader of an earlier release would not follow the queries.
 async fn raise_level(member: &LocalMember) -> Result<(), String> {
-    let (state, level) = (Arc::clone(&member.membership.state().borrow()), levels::LEARNED_QUERIES);
+    let (state, level) = (member.state(), levels::LEARNED_QUERIES);
     if state.level() >= level {
         return Ok(());
     }
     if let Some(behind) = state.describe_members_before(level) {
         return Err(format!("all nodes need version {level}, and {behind}"));
     }
-    member
-        .agree(StateChange::raise_level(level))
-        .await
-        .ok()
-        .flatten()
-        .ok_or("the cluster has not finished its upgrade")?;
+    let epoch = member.agree(StateChange::raise_level(level)).await.ok().flatten();
+    epoch.ok_or("the cluster has not finished its upgrade")?;
     info!("the first learned query has finished the cluster's upgrade, so nodes before {level} cannot join it");
     Ok(())
 }

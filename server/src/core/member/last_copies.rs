@@ -26,7 +26,7 @@ pub async fn watch(core: Arc<Core>) -> Infallible {
     let Some(here) = core.member() else { return std::future::pending().await };
     let (mut changes, mut away, mut reported) = (core.changes.subscribe(), HashMap::new(), None);
     loop {
-        let state = Arc::clone(&here.membership.state().borrow());
+        let state = here.state();
         report_losses(here, &state, &mut reported);
         let keepers = state.kept_copies().filter_map(|copy| state.member(copy.member));
         let keepers: Vec<&Member> = keepers.filter(|member| !member.may_store_slots()).collect();

@@ -6,20 +6,23 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize};
 
 use arc_swap::{ArcSwap, Guard};
-use forebay_cluster::{MemberStatus, NodeNumber, SLOT_COUNT, Topology, TopologyNode};
+use forebay_cluster::{MemberStatus, NodeNumber, Topology, TopologyNode};
 use forebay_store::Key;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use crate::base::per_slot::PerSlot;
 
 /// The uses of longer keys are not reported, so that a report stays small.
 const LONGEST_REPORTED_KEY: usize = 1024;
 
 /// The state that requests share with the task that reports their reads.
+#[derive(Default)]
 pub struct RemoteReads {
     routes: ArcSwap<ReadRoutes>,
     /// For each slot, the forwarded reads since the last report. Threads may lose each other's
     /// counts.
-    forwarded: Box<[AtomicU16]>,
+    forwarded: PerSlot<AtomicU16>,
     uses: Mutex<Uses>,
     /// The uses that the next report still has room for.
     room: AtomicUsize,
@@ -40,19 +43,6 @@ pub struct Uses {
     /// The slot, the database, and the end of the name in `names`.
     keys: Vec<(u16, u16, usize)>,
     names: Vec<u8>,
-}
-
-impl Default for RemoteReads {
-    fn default() -> Self {
-        RemoteReads {
-            routes: ArcSwap::default(),
-            forwarded: (0..SLOT_COUNT).map(|_| AtomicU16::new(0)).collect(),
-            uses: Mutex::default(),
-            room: AtomicUsize::new(0),
-            has_reads: AtomicBool::new(false),
-            first_read: Notify::new(),
-        }
-    }
 }
 
 impl RemoteReads {
@@ -116,7 +106,7 @@ impl RemoteReads {
     /// uses are noted.
     pub fn take(&self, room: usize) -> (Vec<(u16, u16)>, Uses) {
         self.has_reads.store(false, Relaxed);
-        let counted = (0..).zip(&self.forwarded).filter(|(_, count)| count.load(Relaxed) > 0);
+        let counted = (0..).zip(self.forwarded.iter()).filter(|(_, count)| count.load(Relaxed) > 0);
         let counts = counted.map(|(slot, count)| (slot, count.swap(0, Relaxed))).collect();
         let mut uses = self.uses.lock();
         self.room.store(room, Relaxed);

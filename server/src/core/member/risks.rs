@@ -47,7 +47,7 @@ pub async fn watch(core: Arc<Core>) -> Infallible {
     let (mut risks, mut logged) = (Unchanged { value: Vec::new(), since: Instant::now() }, Vec::new());
     loop {
         let (topology, now) = (core.topology.load_full(), Instant::now());
-        let state = Arc::clone(&member.membership.state().borrow());
+        let state = member.state();
         if topology.here().is_some() && !member.health.has_settled() && is_in_place(&state) {
             member.health.has_settled.store(true, Relaxed);
         }

@@ -79,7 +79,9 @@ impl<'b> Batch<'_, 'b> {
         at: usize,
         mut request: Request<'_>,
         wait: Wait,
-        (session, reply, clock): (&mut Session, &mut Reply, &mut Instant),
+        session: &mut Session,
+        reply: &mut Reply,
+        clock: &mut Instant,
     ) -> Step {
         let is_here = |key: &Key<'_>| self.topology.is_here(key.slot());
         let is_spread = !self.topology.is_alone() && !self.topology.is_together();

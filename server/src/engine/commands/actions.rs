@@ -28,7 +28,7 @@ impl Engine {
             AsyncAction::ListQueries => Box::pin(self.list_queries(reply)).await,
             AsyncAction::AtMember => Box::pin(self.ask_a_member(session, args, reply, retries)).await,
             AsyncAction::ShareClasses(classes) => Box::pin(self.share_classes(session, classes, reply, retries)).await,
-            AsyncAction::Users(edit) => Box::pin(self.edit_users(session, (edit, args), reply)).await,
+            AsyncAction::Users(edit) => Box::pin(self.edit_users(session, edit, args, reply)).await,
             AsyncAction::Transaction => Box::pin(self.finish_transaction(session, args, reply)).await,
             AsyncAction::KeyByKey(merge) => {
                 session.commits.forget();

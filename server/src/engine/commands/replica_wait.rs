@@ -91,18 +91,16 @@ impl Engine {
     async fn count_own_replicas(&self, session: &Session, goal: ReplicaWait, is_all: bool) -> Option<usize> {
         let member = self.node.member()?;
         let written = session.replicated.as_ref().map(|replicated| replicated.written.clone()).unwrap_or_default();
-        match written.is_empty() {
-            false => {
-                let held = member.replication.acknowledged(&written, goal.wanted);
-                let _in_time = tokio::time::timeout(goal.limit, held).await;
-                Some(member.replication.replicas_with(&written))
-            }
-            true if is_all => {
-                let replicated = member.replication.sent_records();
-                let _in_time = tokio::time::timeout(goal.limit, replicated.processed()).await;
-                Some(replicated.up_to_date())
-            }
-            true => None,
+        if !written.is_empty() {
+            let held = member.replication.acknowledged(&written, goal.wanted);
+            let _in_time = tokio::time::timeout(goal.limit, held).await;
+            Some(member.replication.replicas_with(&written))
+        } else if is_all {
+            let replicated = member.replication.sent_records();
+            let _in_time = tokio::time::timeout(goal.limit, replicated.processed()).await;
+            Some(replicated.up_to_date())
+        } else {
+            None
         }
     }
 

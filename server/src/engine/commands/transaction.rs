@@ -75,9 +75,10 @@ impl Engine {
         let transaction = session.transaction.get_or_insert_default();
         transaction.has_refused |= is_refused;
         // A transaction does not wait for elements.
-        let attempt = match command.spec.flags.contains(Flags::BLOCKING) && command.spec.waits.is_none() {
-            true => BlockingRequest::parse(args).ok().map(|request| request.attempt(None, Phase::First)),
-            false => None,
+        let attempt = if command.spec.flags.contains(Flags::BLOCKING) && command.spec.waits.is_none() {
+            BlockingRequest::parse(args).ok().map(|request| request.attempt(None, Phase::First))
+        } else {
+            None
         };
         if attempt.is_some() {
             transaction.note_blocking(session.client.queued.load(Relaxed) as usize, args.iter());
@@ -555,9 +556,10 @@ fn take_refused<'t>(
 fn next_part<'q, 't>(queued: &'q [QueuedCommand<'t>]) -> (&'q [QueuedCommand<'t>], Option<&'q QueuedCommand<'t>>) {
     let publishes =
         |queued: &QueuedCommand<'_>| queued.command.spec.flags.contains(Flags::PUBSUB | Flags::MAY_REPLICATE);
-    let len = match queued.first().is_some_and(|first| first.uses_keys() || publishes(first)) {
-        true => queued.iter().position(QueuedCommand::is_about_all_keys).unwrap_or(queued.len()),
-        false => 0,
+    let len = if queued.first().is_some_and(|first| first.uses_keys() || publishes(first)) {
+        queued.iter().position(QueuedCommand::is_about_all_keys).unwrap_or(queued.len())
+    } else {
+        0
     };
     (&queued[..len], queued.get(len))
 }

@@ -29,7 +29,8 @@ impl Engine {
     pub(super) async fn edit_users(
         &self,
         session: &mut Session,
-        (kind, args): (UsersEdit, Args<'_>),
+        kind: UsersEdit,
+        args: Args<'_>,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
         // A client that removes its own user gets the reply first.
@@ -78,12 +79,16 @@ impl Engine {
         let (path, context) = (self.users_file()?, edit::context(&self.node));
         let users = off_thread(move || file::read(&path, &context)).await;
         let users = users.map_err(|problem| format!("ERR {problem}. No user was changed"))?;
-        let replace = |known: &Directory| match users.is_empty() {
-            true if known.users == Directory::default().users => Ok(edit::replace_users(known, &known.users)),
-            true => Err(CommandError::text(
-                "ERR the file has no users, so no user was changed. To remove users, use ACL DELUSER",
-            )),
-            false => Ok(edit::replace_users(known, &users)),
+        let replace = |known: &Directory| {
+            if !users.is_empty() {
+                Ok(edit::replace_users(known, &users))
+            } else if known.users == Directory::default().users {
+                Ok(edit::replace_users(known, &known.users))
+            } else {
+                Err(CommandError::text(
+                    "ERR the file has no users, so no user was changed. To remove users, use ACL DELUSER",
+                ))
+            }
         };
         self.change_users(session, Some(args), replace).await?;
         if !users.is_empty() {

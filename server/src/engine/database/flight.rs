@@ -44,7 +44,6 @@ mod sending;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use bytes::Bytes;
 use dashmap::DashMap;
@@ -95,6 +94,7 @@ struct Inner {
 }
 
 /// The load of one key, in one or more rounds.
+#[derive(Default)]
 pub(in crate::engine) struct Flight {
     key: Bytes,
     round: AtomicU32,
@@ -170,7 +170,7 @@ impl Flights {
         let loads = &self.inner.node.telemetry.loads;
         loads.waiting.fetch_add(1, Relaxed);
         let _waiting = Waiting(loads);
-        let limit = self.inner.load_timeout();
+        let limit = self.inner.node.cache.load_timeout();
         let deadline = tokio::time::Instant::now() + limit;
         let most_bytes = self.inner.node.settings.maxmemory.load(Relaxed) / SHARE_OF_REQUEST;
         let (mut landed, mut bytes) = (SmallVec::with_capacity(flights.len()), 0);
@@ -295,10 +295,6 @@ impl Inner {
         }
     }
 
-    fn load_timeout(&self) -> Duration {
-        self.node.cache.origin.as_ref().map_or(Duration::ZERO, |origin| origin.load_timeout())
-    }
-
     /// Begins a load. `None` if there is a value that the load must not replace, such as a pending
     /// write-behind entry, which is put back into the store.
     fn begin_load(&self, key: &Key<'_>, reason: LoadReason, now: UnixMillis) -> Option<LoadStart> {
@@ -332,11 +328,6 @@ impl Inner {
         }
     }
 
-    /// Groups apply to database 0 alone.
-    fn key_of<'f>(&self, flight: &'f Flight) -> Key<'f> {
-        self.node.store.key(0, forebay_cluster::slot_of(&flight.key), &flight.key)
-    }
-
     /// Removes the flight from the map and gives its waiting requests the result.
     fn finish(&self, flight: &Arc<Flight>, outcome: LoadOutcome) {
         self.by_key.remove(&flight.key);
@@ -347,13 +338,7 @@ impl Inner {
 
 impl Flight {
     fn new(key: Bytes) -> Flight {
-        Flight {
-            key,
-            round: AtomicU32::new(0),
-            is_awaited: AtomicBool::new(false),
-            outcome: OnceLock::new(),
-            ended: Notify::new(),
-        }
+        Flight { key, ..Flight::default() }
     }
 
     /// A flight that has ended without a result.

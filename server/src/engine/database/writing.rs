@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use forebay_cluster::Topology;
 use forebay_origin::WriteStrategy;
 use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::{Key, Presence};
@@ -144,25 +143,27 @@ impl Engine {
         let topology = self.node.topology.load_full();
         let keys = self.keys(session.db, command, args).map_err(|_| CommandError::Syntax)?;
         let [key] = keys[..] else { unreachable!("a request of several keys is done key by key") };
-        let limit = self.node.cache.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
+        let limit = self.node.cache.load_timeout();
         let turn = self.node.writes.turns.take(key.bytes(), limit).await;
         let turn =
             turn.ok_or(CommandError::text("ORIGINDOWN earlier writes are not finished yet; nothing was changed"))?;
+        let request = Request { command, args, keys: Ok(&keys), topology: &topology, turn: Default::default() };
         let mark = reply.mark();
         let mut load_results = SmallVec::<[LoadResult; 1]>::new();
         for _ in 0..MAX_RUNS {
             session.now = self.node.clock.unix_millis();
             reply.rewind(mark);
-            match self.prepare(session, (command, args, &topology), &key, &load_results, reply)? {
+            match self.prepare(session, &request, &key, &load_results, reply)? {
                 Prepared::Nothing => return Ok(None),
                 Prepared::Elsewhere(step) => return Ok(Some(step)),
                 Prepared::Load(flights) => load_results.extend(self.flights.wait_for(flights).await),
                 Prepared::Write { change, is_behind } => {
                     let writes = Arc::clone(&self.node.writes);
                     let written = self.flights.run_detached(async move {
-                        match is_behind {
-                            true => behind::write(&writes, *change, turn).await,
-                            false => settle(&writes, *change, turn).await,
+                        if is_behind {
+                            behind::write(&writes, *change, turn).await
+                        } else {
+                            settle(&writes, *change, turn).await
                         }
                     });
                     let settled = written.await;
@@ -182,17 +183,16 @@ impl Engine {
     fn prepare(
         &self,
         session: &mut Session,
-        (command, args, topology): (&'static Command, Args<'_>, &Topology),
+        request: &Request<'_>,
         key: &Key<'_>,
         load_results: &[LoadResult],
         reply: &mut Reply,
     ) -> Result<Prepared, CommandError> {
-        let keys = std::slice::from_ref(key);
-        let request = Request { command, args, keys: Ok(keys), topology, turn: Default::default() };
+        let (command, args, keys) = (request.command, request.args, std::slice::from_ref(key));
         let mut keyspace = self.lock(keys, session);
-        self.begin_changes(&request, &mut keyspace);
+        self.begin_changes(request, &mut keyspace);
         if !self.node.roles.is_owned_alone(key.slot()) {
-            match self.route_request(session, &request, keys, &mut keyspace, reply)? {
+            match self.route_request(session, request, keys, &mut keyspace, reply)? {
                 Some(Step::Done) => return Ok(Prepared::Nothing),
                 Some(step) => return Ok(Prepared::Elsewhere(step)),
                 None => sweep::look_through_keys(&self.node.cache, &mut keyspace, keys, true),
@@ -201,15 +201,15 @@ impl Engine {
         let written = self.node.cache.origin.as_ref().and_then(|origin| origin.writes_of(key.bytes()));
         let Some((group, rules)) = written else {
             drop(keyspace);
-            return Ok(Prepared::Elsewhere(self.run(session, &request, reply, &[], &mut self.node.clock.instant())));
+            return Ok(Prepared::Elsewhere(self.run(session, request, reply, &[], &mut self.node.clock.instant())));
         };
         // If the group was write-behind before, an earlier change of the key may still be pending.
         // It must not reach the database after this one, so both are written together.
         let is_behind =
             rules.group.write == WriteStrategy::Behind || self.node.writes.behind.is_pending(&mut keyspace, key);
-        let used_once = (!load_results.is_empty()).then(|| self.use_once(&mut keyspace, &request, keys, load_results));
+        let used_once = (!load_results.is_empty()).then(|| self.use_once(&mut keyspace, request, keys, load_results));
         let presence = keyspace.presence(key);
-        let copied = Copied::of(&mut keyspace, key, (command.spec.for_origin(), args), is_behind);
+        let copied = Copied::of(&mut keyspace, key, command.spec.for_origin(), args, is_behind);
         if let Some(used_once) = used_once {
             used_once.remove(&mut keyspace);
         }
@@ -221,7 +221,7 @@ impl Engine {
             drop(keyspace);
             return self.flights.join(keys, load_results, session.now).map(Prepared::Load);
         }
-        self.commit(session, &request, &mut keyspace);
+        self.commit(session, request, &mut keyspace);
         session.run.events = None;
         let ran = scratch::run(session.now, key, copied.as_ref(), |keys, keyspace| {
             KeyedRequest { command, args, keys }.run_with_events(&self.node, session, keyspace, reply)

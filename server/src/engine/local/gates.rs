@@ -118,10 +118,10 @@ fn check_session(node: &Node, session: &Session, command: &Command) -> Result<()
     if !session.authenticated && !command.spec.flags.contains(Flags::NO_AUTH) && node.users.needs_password() {
         return Err(CommandError::NoAuth);
     }
-    match session.is_subscribed {
-        true => check_while_subscribed(session.client.protocol.load(Relaxed) < 3, command),
-        false => Ok(()),
+    if session.is_subscribed {
+        check_while_subscribed(session.client.protocol.load(Relaxed) < 3, command)?;
     }
+    Ok(())
 }
 
 /// A node or frontend that has proved neither the cluster's secret nor this node's password may
@@ -129,13 +129,13 @@ fn check_session(node: &Node, session: &Session, command: &Command) -> Result<()
 /// CONFIG.
 fn check_unproven_peer(command: &Command) -> Result<(), CommandError> {
     let spec = command.spec;
-    match spec.flags.contains(Flags::ADMIN) || spec.replaces_databases() {
-        false => Ok(()),
-        true => Err(CommandError::text(
+    if spec.flags.contains(Flags::ADMIN) || spec.replaces_databases() {
+        return Err(CommandError::text(
             "NOPERM a node demands its password for this command, but other nodes may have run it: give all nodes and \
              frontends the same FOREBAY_CLUSTER_SECRET",
-        )),
+        ));
     }
+    Ok(())
 }
 
 /// True if `CLIENT PAUSE … WRITE` holds back a command with these flags.

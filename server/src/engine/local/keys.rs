@@ -29,14 +29,12 @@ impl Engine {
         request: &Request<'_>,
         keys: &[Key<'k>],
     ) -> Option<Keys<'k>> {
-        match self.loads(session, request.command, request.args) {
-            true if request.command.spec.flags.contains(Flags::OF_QUERIES) => {
-                Some(self.missing_results(keyspace, keys))
-            }
-            true => Some(self.loadable(keyspace, keys)),
-            false => None,
+        if !self.loads(session, request.command, request.args) {
+            return None;
         }
-        .filter(|missing| !missing.is_empty())
+        let is_query = request.command.spec.flags.contains(Flags::OF_QUERIES);
+        let missing = if is_query { self.missing_results(keyspace, keys) } else { self.loadable(keyspace, keys) };
+        (!missing.is_empty()).then_some(missing)
     }
 
     /// The keys that a group can load, and for which the store has neither a value nor a record

@@ -42,9 +42,10 @@ impl Engine {
     }
 
     async fn fulfilled(&self, conditions: &Unacknowledged) -> Result<(), Withheld> {
-        let (is_synced, is_held) = match conditions.disks {
-            true => Box::pin(futures_util::future::join(self.synced(conditions), self.acknowledged(conditions))).await,
-            false => (true, self.acknowledged(conditions).await),
+        let (is_synced, is_held) = if conditions.disks {
+            Box::pin(futures_util::future::join(self.synced(conditions), self.acknowledged(conditions))).await
+        } else {
+            (true, self.acknowledged(conditions).await)
         };
         match (is_held, is_synced) {
             (false, _) => Err(Withheld::TooFewReplicas),

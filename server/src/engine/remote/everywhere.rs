@@ -157,7 +157,7 @@ impl Engine {
         let (mut parts, mut again, mut failed) = (Vec::with_capacity(calls.len()), None, None);
         for (member, call) in members.iter().zip(calls) {
             let outcome = match call {
-                Some(call) => part::outcome(call, (session, command), topology, member).await,
+                Some(call) => part::outcome(call, session, command, topology, member).await,
                 None => self.run_own_part(session, args, protocol).await,
             };
             match outcome {

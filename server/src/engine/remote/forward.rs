@@ -222,11 +222,11 @@ impl ReceivedBundle {
         let protocol = if flags & RESP3 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
         let (no_touch, db) = (flags & NO_TOUCH != 0, content.get_u16_le());
         content.advance(UNUSED);
-        let tracks = match flags & TRACKS != 0 {
-            true if content.len() < TRACKS_HEADER => return None,
-            true => Some((content.get_u64_le(), content.get_u64_le(), flags & REMEMBERS != 0)),
-            false => None,
-        };
+        let has_tracks = flags & TRACKS != 0;
+        if has_tracks && content.len() < TRACKS_HEADER {
+            return None;
+        }
+        let tracks = has_tracks.then(|| (content.get_u64_le(), content.get_u64_le(), flags & REMEMBERS != 0));
         let mut user = None;
         if flags & NAMES_USER != 0 {
             let length = usize::from(content.try_get_u8().ok()?);

@@ -77,7 +77,8 @@ impl Engine {
 /// Waits for the outcome of a part that was sent to another member.
 pub(in crate::engine) async fn outcome(
     call: PeerCall,
-    (session, command): (&mut Session, &Command),
+    session: &mut Session,
+    command: &Command,
     topology: &Topology,
     member: &Member,
 ) -> ForwardOutcome {

@@ -39,7 +39,7 @@ impl Engine {
                 true
             }
             [] | [_] => false,
-            keys => self.reads_several(session, (member, now), keys, keyspace),
+            keys => self.reads_several(session, member, now, keys, keyspace),
         }
     }
 
@@ -47,7 +47,8 @@ impl Engine {
     fn reads_several(
         &self,
         session: &mut Session,
-        (member, now): (&LocalMember, LeaseTime),
+        member: &LocalMember,
+        now: LeaseTime,
         keys: &[Key<'_>],
         keyspace: &mut Keyspace<'_>,
     ) -> bool {

@@ -61,7 +61,7 @@ impl Engine {
             let topology = self.complete_topology(retries).await?;
             screen::request(&self.node, session, self.resolved(args), args)?;
             let members: Vec<_> = topology.nodes().iter().filter(|member| may_own(member)).collect();
-            let parts = self.parts_of_scan(session, args, reply, cursor, (&topology, &members)).await?;
+            let parts = self.parts_of_scan(session, args, reply, cursor, &topology, &members).await?;
             let Some(parts) = parts else {
                 self.wait_for_epoch_or_fail(topology.epoch() + 1, retries).await?;
                 continue;
@@ -82,7 +82,8 @@ impl Engine {
         args: Args<'_>,
         reply: &Reply,
         cursor: Cursor,
-        (topology, members): (&Topology, &[&Member]),
+        topology: &Topology,
+        members: &[&Member],
     ) -> Result<Option<Vec<Listing>>, CommandError> {
         let owners = if topology.is_together() { 1 } else { members.len() as u64 };
         let numbers = [cursor.slot.into(), cursor.position, cursor.process.into(), owners];
@@ -105,16 +106,13 @@ fn write(reply: &mut Reply, parts: &[Listing]) -> Result<(), CommandError> {
     let end = parts.iter().map(|part| part.end).min().unwrap_or(Cursor::END);
     let (mut listed, mut keys) = (0, Vec::with_capacity(parts.len()));
     for part in parts {
-        match part.end == end {
-            true => {
-                listed += part.count;
-                keys.push(part.keys.clone());
-            }
-            false => {
-                let (count, before) = part.before(end.slot)?;
-                listed += count;
-                keys.push(before);
-            }
+        if part.end == end {
+            listed += part.count;
+            keys.push(part.keys.clone());
+        } else {
+            let (count, before) = part.before(end.slot)?;
+            listed += count;
+            keys.push(before);
         }
     }
     reply.array(2);

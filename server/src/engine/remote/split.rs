@@ -61,7 +61,7 @@ impl Engine {
             for (part, call) in parts.into_iter().zip(calls) {
                 let outcome = match (part.owner.and_then(|owner| topology.node(owner)), call) {
                     (None, _) => ForwardOutcome::Again { epoch: topology.epoch() + 1 },
-                    (Some(owner), Some(call)) => part::outcome(call, (session, command), &topology, owner).await,
+                    (Some(owner), Some(call)) => part::outcome(call, session, command, &topology, owner).await,
                     (Some(_), None) => {
                         let arguments = part.arguments(args, &units);
                         self.run_own_part(session, Args::from(&arguments[..]), protocol).await

@@ -113,7 +113,7 @@ fn reserve_copies(snapshots: &Snapshots, head: &FileHead, state: &ClusterState) 
         let listed = state.slot(*slot);
         (listed.owner.is_none() || listed.syncing.contains(&here.number)) && snapshots.may_have(head, *slot)
     };
-    let lock = |slot| core.store.lock(slot, core.clock.unix_millis());
+    let lock = |slot| core.lock_slot(slot);
     let begins = |slot: &u16| member.replication.begin_restore(&mut lock(*slot), *slot, FOREIGN);
     let slots: SlotSet = (0..SLOT_COUNT).filter(is_wanted).filter(begins).collect();
     if !slots.is_empty() {
@@ -163,7 +163,7 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     let (_alone, began) = (snapshots.in_use.lock(), Instant::now());
     let (Some(path), Some(head)) = (&snapshots.path, snapshots.file.lock().clone()) else { return false };
     let replication = snapshots.core.member().map(|member| &member.replication);
-    let lock = |slot| snapshots.core.store.lock(slot, snapshots.core.clock.unix_millis());
+    let lock = |slot| snapshots.core.lock_slot(slot);
     let in_cluster = |position: Position| if source == Source::Foreign { FOREIGN } else { position.max(FOREIGN) };
     // The log follows this node's memory, so it is never newer than a slot that is still there.
     let saved = |slot: u16| in_cluster(head.positions[usize::from(slot)]);

@@ -52,7 +52,7 @@ impl<'r> Reader<'r> {
         wanted: &'r SlotSet,
         are_copies: bool,
     ) -> Reader<'r> {
-        let groups = snapshots.cache.origin.as_ref().map(|origin| origin.groups());
+        let groups = snapshots.cache.served_groups();
         let is_own = head.cluster == snapshots.core.member().and_then(|member| member.membership.cluster());
         Reader {
             snapshots,

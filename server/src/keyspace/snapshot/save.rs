@@ -208,7 +208,7 @@ impl<'h> Records<'h> {
         for library in &snapshots.scripts.libraries.load().all {
             write::function(&mut buffer, &library.source);
         }
-        let groups = snapshots.cache.origin.as_ref().map(|origin| origin.groups());
+        let groups = snapshots.cache.served_groups();
         Records { snapshots, head, groups, buffer, db: None, keys: 0, names: Names::default() }
     }
 

@@ -133,7 +133,7 @@ async fn save_on_a_thread(snapshots: &Arc<Snapshots>, terms: SaveTerms) -> Resul
 pub async fn mark_as_awaited(snapshots: &Snapshots) -> Result<(), String> {
     let Some(member) = snapshots.core.member().filter(|_| snapshots.path.is_some()) else { return Ok(()) };
     let id = &snapshots.core.identity.node_id;
-    let state = Arc::clone(&member.membership.state().borrow());
+    let state = member.state();
     match state.snapshot_mark(id) {
         // Such a node has no slots to save.
         _ if state.member_by_id(id).is_none_or(|own| own.status == MemberStatus::Drained) => return Ok(()),

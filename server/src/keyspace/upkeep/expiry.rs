@@ -7,7 +7,6 @@ use std::time::Duration;
 use forebay_store::{ExpiryShare, Garbage, UnixMillis};
 
 use super::Upkeep;
-use crate::base::clock::Instant;
 use crate::core::turns::{Pauses, TIME_SLICE};
 
 /// Entries that are visited between two checks of the clock.
@@ -34,12 +33,12 @@ pub async fn expire(upkeep: &Upkeep, worker: usize) -> Infallible {
     };
     let mut pauses = Pauses::new(&upkeep.core, worker);
     loop {
-        match work.turn() {
-            true => pauses.pause().await,
-            false => match work.pause() {
-                Some(pause) => tokio::time::sleep(pause).await,
-                None => upkeep.expiry_due.notified().await,
-            },
+        if work.turn() {
+            pauses.pause().await;
+        } else if let Some(pause) = work.pause() {
+            tokio::time::sleep(pause).await;
+        } else {
+            upkeep.expiry_due.notified().await;
         }
     }
 }
@@ -66,7 +65,7 @@ impl Work<'_> {
             upkeep.core.reclaimer.take_over(garbage);
             // If the reclaimer's queue is full, the garbage is freed here.
             *garbage = Garbage::default();
-            let took = since(upkeep, began);
+            let took = upkeep.core.clock.between(began, upkeep.core.clock.instant());
             if !step.more || took >= TIME_SLICE {
                 upkeep.core.note_latency("expire-cycle", took, now);
                 return step.more;
@@ -80,8 +79,4 @@ impl Work<'_> {
         let left = self.upkeep.core.store.next_death(&self.share).saturating_sub(self.upkeep.core.clock.unix_millis());
         (left <= LATEST).then(|| Duration::from_millis(left.max(SOONEST) as u64))
     }
-}
-
-fn since(upkeep: &Upkeep, began: Instant) -> Duration {
-    upkeep.core.clock.between(began, upkeep.core.clock.instant())
 }

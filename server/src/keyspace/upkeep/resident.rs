@@ -163,9 +163,10 @@ impl Room {
 
     /// Closing the holes of evicted bytes moves several times as many, and visits all entries.
     fn time_to_help(&self, resident: &Resident, evicted: u64) -> Duration {
-        match resident.total > self.ceiling.saturating_add(self.limit / FAR_ABOVE) {
-            true => TIME_SLICE * URGENT_TURNS,
-            false => TIME_SLICE * (evicted / CHECKED_EVERY).clamp(1, 2) as u32,
+        if resident.total > self.ceiling.saturating_add(self.limit / FAR_ABOVE) {
+            TIME_SLICE * URGENT_TURNS
+        } else {
+            TIME_SLICE * (evicted / CHECKED_EVERY).clamp(1, 2) as u32
         }
     }
 

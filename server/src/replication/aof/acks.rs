@@ -87,8 +87,7 @@ impl Replication {
     pub(in crate::replication) fn request_sync(&self, peer: &Peer, ticket: u64) {
         if self.may_have_log(peer) && peer.disk.requested.load(Relaxed) < ticket {
             peer.disk.requested.fetch_max(peer.outbox.pushed(), Relaxed);
-            let mut record = Vec::new();
-            Record::Sync.write(&mut record);
+            let mut record = Record::Sync.encode();
             peer.outbox.push(peer.outbox.generation(), &Shared::new(&mut record, 0));
         }
     }

@@ -17,6 +17,7 @@ const MOST_LIMIT: usize = 64 << 20;
 /// The writer begins at once when so many bytes wait. Records of this size are not copied.
 pub(super) const WRITE_BYTES: usize = 256 << 10;
 
+#[derive(Default)]
 pub(super) struct Buffer {
     /// The frames that are complete.
     sealed: VecDeque<Frame>,
@@ -100,29 +101,7 @@ pub struct LogStatus {
 
 impl Buffer {
     pub(super) fn new() -> Buffer {
-        Buffer {
-            sealed: VecDeque::new(),
-            open: None,
-            next_segment: segments::first_number(rand::random()),
-            queued: 0,
-            appended: 0,
-            requested: 0,
-            waiting: 0,
-            taken: 0,
-            expected: 0,
-            synced: 0,
-            saved: 0,
-            gap: 0,
-            left_out: 0,
-            unsynced_since: None,
-            is_late: false,
-            late_syncs: 0,
-            incomplete: SlotSet::new(),
-            appended_slots: SlotSet::new(),
-            error: None,
-            base_size: 0,
-            size: 0,
-        }
+        Buffer { next_segment: segments::first_number(rand::random()), ..Buffer::default() }
     }
 
     /// Takes over the log of an earlier process, and continues it in the segment `next`.

@@ -100,8 +100,7 @@ impl Replication {
     pub(in crate::replication) fn log_position(&self, keyspace: &Keyspace<'_>, log: &mut SlotLog, slot: u16) {
         let (Some(aof), position, is_own) = (self.aof(), log.position, log.is_owner()) else { return };
         if log.is_logged {
-            let mut record = Vec::new();
-            Record::End { slot, position }.write(&mut record);
+            let mut record = Record::End { slot, position }.encode();
             aof.append(&mut record, None, is_own);
         } else if let Some(mut records) = aof.copy_of_slot(keyspace, slot, position) {
             aof.buffer.lock().appended_slots.insert(slot);
@@ -201,7 +200,7 @@ impl AppendOnlyLog {
                 _ if effect.key().is_some_and(|(db, key)| (self.kind_of)(db, key) == LoggedKey::Never) => {}
                 Effect::Put { entry, .. } if forebay_store::is_loaded_entry(entry) => {}
                 Effect::Put { db, key, entry } => {
-                    rest = Writer::put(out, (*slot, *sequence), (db, key), |out| {
+                    rest = Writer::put(out, *slot, *sequence, db, key).value(|out| {
                         out.extend_from_slice(entry);
                         large.cloned()
                     });
@@ -225,7 +224,7 @@ impl AppendOnlyLog {
             if fits && self.takes(&entry) {
                 fits = records.len() + entry.allocated(SAMPLES) <= room;
                 if fits {
-                    Writer::put(&mut records, (slot, position.sequence), (entry.db(), entry.key()), |out| {
+                    Writer::put(&mut records, slot, position.sequence, entry.db(), entry.key()).value(|out| {
                         entry.encode(out);
                         None
                     });

@@ -12,8 +12,8 @@ pub(super) struct FieldReader<'r> {
 impl<'r> FieldReader<'r> {
     pub(super) fn new(bytes: &'r [u8]) -> Result<(Kind, Self), MalformedRecord> {
         let (kind, rest) = bytes.split_first().ok_or(MalformedRecord)?;
-        let kind = Kind::ALL.get(usize::from(*kind)).ok_or(MalformedRecord)?;
-        Ok((*kind, FieldReader { rest }))
+        let kind = Kind::try_from(i32::from(*kind)).map_err(|_| MalformedRecord)?;
+        Ok((kind, FieldReader { rest }))
     }
 
     /// Fails if bytes are left.
@@ -56,18 +56,14 @@ impl<'r> FieldReader<'r> {
         let mut parts = Vec::new();
         while !self.rest.is_empty() {
             let length = u32::from_le_bytes(self.array()?) as usize;
-            let (bytes, rest) = self.rest.split_at_checked(length).ok_or(MalformedRecord)?;
-            self.rest = rest;
-            parts.push(read(bytes)?);
+            parts.push(read(self.rest.split_off(..length).ok_or(MalformedRecord)?)?);
         }
         Ok(parts)
     }
 
     pub(super) fn bytes(&mut self) -> Result<&'r [u8], MalformedRecord> {
         let length = usize::try_from(self.number()?).map_err(|_| MalformedRecord)?;
-        let (bytes, rest) = self.rest.split_at_checked(length).ok_or(MalformedRecord)?;
-        self.rest = rest;
-        Ok(bytes)
+        self.rest.split_off(..length).ok_or(MalformedRecord)
     }
 
     pub(super) fn rest(&mut self) -> &'r [u8] {

@@ -66,7 +66,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(mut bytes in prop::collection::vec(any::<u8>(), 0..60), kind in 0..=Kind::ALL.len() as u8) {
+    fn any_bytes_are_read_or_refused(mut bytes in prop::collection::vec(any::<u8>(), 0..60), kind in 0..=Kind::Behind as u8 + 1) {
         if let Some(first) = bytes.first_mut() {
             *first = kind;
         }

@@ -5,25 +5,26 @@ use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Instant;
 
-use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::SlotSet;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::{MAX_LEASE, PendingRevocations, ReadLease};
 use crate::base::guards::Guard;
+use crate::base::per_slot::PerSlot;
 use crate::replication::effect::{LeaseTerms, Record};
 use crate::replication::slot_log::SlotLog;
 use crate::replication::{Host, Replication};
 
 /// The read leases that this node has granted.
+#[derive(Default)]
 pub(in crate::replication) struct GrantedLeases {
     all: Mutex<Vec<Arc<ReadLease>>>,
     /// The length of `all`.
     count: AtomicUsize,
     /// For each slot, true if it may have revocations that are not over. A read of the slot locks
     /// its log only then.
-    is_pending: Box<[AtomicBool]>,
+    is_pending: PerSlot<AtomicBool>,
     /// The slots of [`Replication::announce_change`] that have not been suspended since.
     announced: Mutex<Option<SlotSet>>,
     /// Held while such slots are taken and suspended, so that no other thread misses them.
@@ -41,18 +42,6 @@ pub(in crate::replication) struct SlotReaders {
 struct Reader {
     lease: Arc<ReadLease>,
     is_resumed: bool,
-}
-
-impl Default for GrantedLeases {
-    fn default() -> Self {
-        GrantedLeases {
-            all: Mutex::default(),
-            count: AtomicUsize::new(0),
-            is_pending: (0..SLOT_COUNT).map(|_| AtomicBool::new(false)).collect(),
-            announced: Mutex::default(),
-            suspending: Mutex::default(),
-        }
-    }
 }
 
 impl GrantedLeases {

@@ -140,9 +140,10 @@ impl<'r> LeaseHolder<'r> {
         let (least, greatest) = (offset(now), offset(self.renewed_at));
         slots.set_offsets(self.stream, least.saturating_sub(CLOCK_MARGIN)..=greatest.saturating_add(CLOCK_MARGIN));
         let lasts = terms.lasts.min(MAX_LEASE);
-        let end = match guards.has(Guard::ReadLease) {
-            true => (self.renewed_at + lasts - lasts / Timing::DRIFT).min(now + host.lease_left().min(MAX_LEASE)),
-            false => now + UNGUARDED_LEASE,
+        let end = if guards.has(Guard::ReadLease) {
+            (self.renewed_at + lasts - lasts / Timing::DRIFT).min(now + host.lease_left().min(MAX_LEASE))
+        } else {
+            now + UNGUARDED_LEASE
         };
         for slot in self.held.iter() {
             slots.set_end(slot, self.stream, slots.time_of(end));

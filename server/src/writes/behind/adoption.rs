@@ -17,7 +17,6 @@ use tracing::{info, warn};
 
 use super::pending::{TOGETHER, append, visit_pending};
 use super::state::{Behind, LeftOver, record};
-use super::store_key;
 use crate::writes::Writes;
 
 /// The file with the id of the journal's cluster has this suffix. It has the id twice, so that
@@ -101,8 +100,8 @@ pub async fn save_all_pending(writes: &Writes) -> Result<(), String> {
 
 /// True if the database has this version of the key, or a later one.
 fn is_written(writes: &Writes, key: &[u8], version: Version) -> bool {
-    let key = store_key(writes, key);
-    match record(&mut writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()), &key) {
+    let key = writes.core.key_in_db0(key);
+    match record(&mut writes.core.lock_slot(key.slot()), &key) {
         Some(KeyRecord::Pending { .. }) => false,
         Some(KeyRecord::Done { version: done }) if done >= version => true,
         _ => writes.behind.cutoffs.load().is_obsolete(key.slot(), version),

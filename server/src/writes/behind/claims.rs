@@ -55,7 +55,7 @@ use tracing::{info, warn};
 
 use super::flush::former_owner_has_ended_by;
 use super::pending::{TOGETHER, append, has_groups, visit_pending};
-use super::{replay, store_key};
+use super::replay;
 use crate::core::requests::OwnRequests;
 use crate::writes::Writes;
 
@@ -114,7 +114,7 @@ pub(crate) async fn claim((writes, requests): (Arc<Writes>, Arc<dyn OwnRequests>
         members.follow(&state, Instant::now());
         let number = *member.membership.number().borrow();
         let is_done = match number.filter(|_| writes.behind.is_adopted.load(Relaxed)) {
-            Some(number) => round(writes, &member.membership, &mut offers, (&state, &members), number).await,
+            Some(number) => round(writes, &member.membership, &mut offers, &state, &members, number).await,
             None => false,
         };
         let pause = if is_done { OFFER_POLL_INTERVAL } else { CLAIM_RETRY_INTERVAL };
@@ -132,7 +132,8 @@ async fn round(
     writes: &Writes,
     membership: &Membership,
     offers: &mut Offers,
-    (state, members): (&ClusterState, &Members),
+    state: &ClusterState,
+    members: &Members,
     here: NodeNumber,
 ) -> bool {
     let behind = &writes.behind;
@@ -184,9 +185,10 @@ fn claimable(writes: &Writes, state: &ClusterState, members: &Members, cutoffs: 
         // If a slot can be claimed, its records wait until its cutoff is raised. If they were
         // written earlier, and all nodes restarted before the cutoff is raised, a write could be
         // repeated that a later write had replaced.
-        takeover.may_flush = match has_all {
-            true => !takeover.is_in_journal && members.len() == 1,
-            false => members.iter().all(|member| has_offered(member, takeover.since) || !is_waited_for(member)),
+        takeover.may_flush = if has_all {
+            !takeover.is_in_journal && members.len() == 1
+        } else {
+            members.iter().all(|member| has_offered(member, takeover.since) || !is_waited_for(member))
         };
     }
     claimable
@@ -256,12 +258,10 @@ async fn renew_versions(writes: &Writes, slot: u16, since: u64) -> bool {
         }
         let version = Version { epoch: since.max(version.epoch), ..version };
         let encoded = KeyRecord::Pending { version, changes, entry, sources }.encode();
-        let key = store_key(writes, &name);
+        let key = writes.core.key_in_db0(&name);
         let kept = key.in_database(KEPT);
         keyspace.set_string_shared(&kept, &encoded, Expiry::None);
-        if let Some(member) = writes.core.member() {
-            member.replication.record_entry(keyspace, &kept);
-        }
+        writes.core.replicate(keyspace, &kept);
         renewed.push((name, version, encoded));
     });
     let behind = &writes.behind;
@@ -337,12 +337,11 @@ impl Offers {
                         false
                     }
                 };
-            match is_done {
-                true => {
-                    behind.left_over.lock().done(&key);
-                    journal.confirm(key, version).await;
-                }
-                false => waiting += usize::from(!own.contains(slot)),
+            if is_done {
+                behind.left_over.lock().done(&key);
+                journal.confirm(key, version).await;
+            } else {
+                waiting += usize::from(!own.contains(slot));
             }
         }
         if self.is_waiting && waiting == 0 {

@@ -17,7 +17,7 @@ use tracing::{error, warn};
 use super::pending::may_flush;
 use super::schedule::{Due, KeyRetries};
 use super::state::{Logs, record};
-use super::{LINGER_TIME, REMEMBERED, store_key};
+use super::{LINGER_TIME, REMEMBERED};
 use crate::cache::freshness::fill;
 use crate::writes::Writes;
 
@@ -99,8 +99,8 @@ pub(super) async fn round(writes: &Writes, due: Vec<Due>, lock_wait: Duration) -
 /// cluster's leader, or does not use the cluster's latest groups yet. Also while the slot is held
 /// back.
 fn item(writes: &Writes, Due { key, retries }: &Due) -> Result<Option<Item>, ()> {
-    let store_key = store_key(writes, key);
-    let mut keyspace = writes.core.store.lock(store_key.slot(), writes.core.clock.unix_millis());
+    let store_key = writes.core.key_in_db0(key);
+    let mut keyspace = writes.core.lock_slot(store_key.slot());
     let role = writes.core.roles.get(store_key.slot());
     let may_flush = role.serves() && writes.core.has_lease() && may_flush(writes, store_key.slot());
     let is_held_back = writes.behind.schedule.lock().held_until(key, Instant::now()).is_some();
@@ -121,9 +121,10 @@ fn item(writes: &Writes, Due { key, retries }: &Due) -> Result<Option<Item>, ()>
         return item(Some(group), rules.group.name.clone());
     }
     let groups = origin.groups();
-    match groups.version() == writes.cache.groups.agreed().version {
-        true => item(None, groups.rules_of(key).map(|rules| rules.group.name.clone()).unwrap_or_default()),
-        false => Err(()),
+    if groups.version() == writes.cache.groups.agreed().version {
+        item(None, groups.rules_of(key).map(|rules| rules.group.name.clone()).unwrap_or_default())
+    } else {
+        Err(())
     }
 }
 
@@ -290,9 +291,9 @@ impl Refused {
 /// Ends a pending write, because the database has accepted it, or because it never will (`None`).
 async fn end(writes: &Writes, item: &Item, written: Option<(&Written, Instant)>) {
     let behind = &writes.behind;
-    let store_key = store_key(writes, &item.key);
+    let store_key = writes.core.key_in_db0(&item.key);
     let is_latest = {
-        let mut keyspace = writes.core.store.lock(store_key.slot(), writes.core.clock.unix_millis());
+        let mut keyspace = writes.core.lock_slot(store_key.slot());
         if let Some(xid) = written.and_then(|(written, _)| written.xid) {
             writes.cache.freshness.recent.wrote(store_key.slot(), store_key.bytes(), xid, Instant::now());
         }
@@ -301,9 +302,10 @@ async fn end(writes: &Writes, item: &Item, written: Option<(&Written, Instant)>)
             settle(writes, &mut keyspace, &store_key, item, written);
         }
         let mut schedule = behind.schedule.lock();
-        match is_latest {
-            true => schedule.done(&mut keyspace, &item.key),
-            false => schedule.again(item.key.clone(), Instant::now() + LINGER_TIME),
+        if is_latest {
+            schedule.done(&mut keyspace, &item.key);
+        } else {
+            schedule.again(item.key.clone(), Instant::now() + LINGER_TIME);
         }
         is_latest
     };
@@ -326,14 +328,12 @@ fn settle(
     let until = keyspace.now() + REMEMBERED;
     keyspace.set_string_shared(&kept, &done, Expiry::At(until));
     keyspace.void_loads(key);
-    let is_kept = written.is_some_and(|written| keep(writes, keyspace, key, item, written));
+    let is_kept = written.is_some_and(|(written, began)| keep(writes, keyspace, key, item, written, began));
     if !is_kept {
         keyspace.discard(key);
     }
-    if let Some(member) = writes.core.member() {
-        member.replication.record_entry(keyspace, key);
-        member.replication.record_entry(keyspace, &kept);
-    }
+    writes.core.replicate(keyspace, key);
+    writes.core.replicate(keyspace, &kept);
 }
 
 /// Stores a written value as if it had been loaded, by the key's present rules. `began` is a time
@@ -345,7 +345,8 @@ fn keep(
     keyspace: &mut Keyspace<'_>,
     key: &Key<'_>,
     item: &Item,
-    (written, began): (&Written, Instant),
+    written: &Written,
+    began: Instant,
 ) -> bool {
     let Some(NewValue::Whole(value)) = &item.changes.saves else { return false };
     let rules_now =
@@ -373,6 +374,5 @@ fn keep(
 /// node takes the slot over now. The former owner begins its last statement within the load timeout
 /// from now, and the database ends each statement after the same time.
 pub(crate) fn former_owner_has_ended_by(writes: &Writes) -> Instant {
-    let limit = writes.cache.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
-    Instant::now() + 2 * limit + HOLD_BACK_MARGIN
+    Instant::now() + 2 * writes.cache.load_timeout() + HOLD_BACK_MARGIN
 }

@@ -7,7 +7,6 @@ use forebay_journal::record::{KeyRecord, Version};
 use forebay_store::{KEPT, Keyspace, SlotCursor};
 
 use super::state::record;
-use super::store_key;
 use crate::writes::Writes;
 
 /// Entries of a slot that are read under one lock.
@@ -25,8 +24,8 @@ pub(crate) async fn append(writes: &Writes, name: Bytes, version: Version, encod
     let Ok(journal) = writes.behind.journal() else { return false };
     let is_written = journal.append(name.clone(), version, encoded).await.is_ok();
     // A flush may have confirmed the record before the journal had it.
-    let key = store_key(writes, &name);
-    let known = record(&mut writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()), &key);
+    let key = writes.core.key_in_db0(&name);
+    let known = record(&mut writes.core.lock_slot(key.slot()), &key);
     if let Some(KeyRecord::Done { version }) = known {
         journal.confirm(name, version).await;
     }
@@ -39,7 +38,7 @@ pub(crate) fn visit_pending(writes: &Writes, slot: u16, mut found: impl FnMut(&m
     while let Some(from) = cursor {
         let mut names: Vec<Bytes> = Vec::new();
         let mut seen = 0;
-        let mut keyspace = writes.core.store.lock(slot, writes.core.clock.unix_millis());
+        let mut keyspace = writes.core.lock_slot(slot);
         cursor = keyspace.visit_slot(slot, from, &mut |stored| {
             seen += 1;
             if stored.db() == KEPT {
@@ -48,7 +47,7 @@ pub(crate) fn visit_pending(writes: &Writes, slot: u16, mut found: impl FnMut(&m
             seen < STEP
         });
         for name in names {
-            let known = record(&mut keyspace, &store_key(writes, &name));
+            let known = record(&mut keyspace, &writes.core.key_in_db0(&name));
             if let Some(pending @ KeyRecord::Pending { .. }) = known {
                 found(&mut keyspace, name, pending);
             }

@@ -14,7 +14,7 @@ use forebay_store::{Expiry, KEPT, Key, Keyspace};
 use tracing::info;
 
 use super::state::record;
-use super::{LINGER_TIME, flush, owner_since, store_key};
+use super::{LINGER_TIME, flush, owner_since};
 use crate::writes::{Writes, scratch};
 
 /// A reply to `FOREBAY.PENDING`: the owner has the record, and will write it to the database.
@@ -50,8 +50,8 @@ pub(super) fn put_back(writes: &Writes) {
         info!(keys = left.len(), "the journal has pending writes, which are now written to the database");
     }
     for (name, _, bytes) in left {
-        let key = writes.core.store.key(0, forebay_cluster::slot_of(&name), &name);
-        let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
+        let key = writes.core.key_in_db0(&name);
+        let mut keyspace = writes.core.lock_slot(key.slot());
         take(writes, &mut keyspace, &key, &bytes);
     }
 }
@@ -68,8 +68,8 @@ pub fn take_from_a_journal(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &K
 pub(crate) async fn take_from_own_journal(writes: &Writes, name: &Bytes) {
     let Some(journal) = writes.behind.journal.lock().clone() else { return };
     let Some(bytes) = journal.find(name.clone()).await else { return };
-    let key = store_key(writes, name);
-    let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
+    let key = writes.core.key_in_db0(name);
+    let mut keyspace = writes.core.lock_slot(key.slot());
     let is_earlier = |record: KeyRecord| record.version().epoch < owner_since(writes, key.slot());
     if writes.core.roles.get(key.slot()).owns() && KeyRecord::decode(bytes.clone()).is_some_and(is_earlier) {
         take(writes, &mut keyspace, &key, &bytes);
@@ -85,10 +85,8 @@ fn take(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8
     if let Some(takeover) = writes.behind.unclaimed.lock().0.get_mut(&key.slot()) {
         takeover.has_offers = true;
     }
-    if let Some(member) = writes.core.member() {
-        member.replication.record_entry(keyspace, key);
-        member.replication.record_entry(keyspace, &key.in_database(KEPT));
-    }
+    writes.core.replicate(keyspace, key);
+    writes.core.replicate(keyspace, &key.in_database(KEPT));
     TAKEN
 }
 

@@ -79,6 +79,7 @@ impl Behind {
 pub const MAX_KEYS: usize = 1_000_000;
 
 /// The state of this node's write-behind.
+#[derive(Default)]
 pub struct Behind {
     pub(crate) directory: Option<PathBuf>,
     pub(super) journal: Mutex<Option<Arc<Journal>>>,
@@ -136,18 +137,8 @@ impl Behind {
     pub fn open(directory: Option<&Path>, max_bytes: u64) -> Result<Behind, JournalError> {
         let mut behind = Behind {
             directory: directory.map(Path::to_owned),
-            journal: Mutex::default(),
-            left_over: Mutex::default(),
             schedule: Mutex::new(Schedule::new(max_bytes)),
-            due: Notify::new(),
-            is_used: AtomicBool::new(false),
-            cutoffs: ArcSwap::default(),
-            unclaimed: Mutex::default(),
-            claim_again: Notify::new(),
-            groups_version: AtomicU64::new(0),
-            is_adopted: AtomicBool::new(false),
-            logs: Logs::default(),
-            counts: BehindCounts::default(),
+            ..Behind::default()
         };
         let Some(directory) = directory else { return Ok(behind) };
         dead_letters::check(directory);

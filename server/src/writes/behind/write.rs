@@ -6,12 +6,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use forebay_journal::record::{Changes, KeyRecord, Version};
 use forebay_journal::sources::Sources;
-use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
+use forebay_store::{Expiry, FillOutcome, KEPT, Keyspace};
 
 use super::state::record;
 use super::{LINGER_TIME, owner_since, put_absent, replay};
 use crate::base::error::CommandError;
-use crate::replication::Recorded;
 use crate::writes::store::{AcceptedChange, After, OriginWrite};
 use crate::writes::turns::Turn;
 use crate::writes::{Writes, scratch};
@@ -29,9 +28,8 @@ pub async fn write(writes: &Writes, change: OriginWrite, _turn: Turn) -> Result<
         }
         Err(error) => {
             writes.behind.counts.refused.fetch_add(1, Relaxed);
-            let key = key_of(writes, &change);
-            let _as_before =
-                writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()).end_load(&key, &change.fence);
+            let key = writes.core.key_in_db0(&change.key);
+            let _as_before = writes.core.lock_slot(key.slot()).end_load(&key, &change.fence);
             Err(error)
         }
     }
@@ -39,7 +37,7 @@ pub async fn write(writes: &Writes, change: OriginWrite, _turn: Turn) -> Result<
 
 async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<AcceptedChange, CommandError> {
     let behind = &writes.behind;
-    let key = key_of(writes, change);
+    let key = writes.core.key_in_db0(&change.key);
     if let Some(origin) = &writes.cache.origin
         && let Some(error) = origin.refusal_of_all_fields(change.group, &change.key, &change.change).await
     {
@@ -55,7 +53,7 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<AcceptedChan
     if is_unclaimed {
         replay::take_from_own_journal(writes, &change.key).await;
     }
-    let mut known = record(&mut writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()), &key);
+    let mut known = record(&mut writes.core.lock_slot(key.slot()), &key);
     let mut next = next_record(writes, known.as_ref(), is_unclaimed.then(Version::default), change);
     let room = behind.schedule.lock().check_room(&change.key, next.weight(&change.key));
     room.map_err(|reason| CommandError::from(format!("ORIGINBEHIND the write is refused: {reason}")))?;
@@ -67,7 +65,7 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<AcceptedChan
     let mut appended = Ok(());
     loop {
         known = {
-            let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
+            let mut keyspace = writes.core.lock_slot(key.slot());
             if !writes.core.roles.get(key.slot()).owns() {
                 break;
             }
@@ -109,7 +107,7 @@ fn store(
     next: &KeyRecord,
     encoded: &Bytes,
 ) -> AcceptedChange {
-    let (behind, key) = (&writes.behind, key_of(writes, change));
+    let (behind, key) = (&writes.behind, writes.core.key_in_db0(&change.key));
     let is_untouched = keyspace.end_load(&key, &change.fence) == FillOutcome::Stored;
     keyspace.void_loads(&key);
     match (next, is_untouched) {
@@ -124,16 +122,12 @@ fn store(
     }
     let kept = key.in_database(KEPT);
     keyspace.set_string_shared(&kept, encoded, Expiry::None);
-    let rows = u64::from(change.existed);
-    let mut settled = AcceptedChange { rows, recorded: Recorded::default(), has_moved: false };
-    if let Some(member) = writes.core.member() {
-        settled.recorded = member.replication.record_entry(&mut keyspace, &key);
-        settled.recorded.absorb(&member.replication.record_entry(&mut keyspace, &kept));
-    }
+    let mut recorded = writes.core.replicate(&mut keyspace, &key);
+    recorded.absorb(&writes.core.replicate(&mut keyspace, &kept));
     behind.schedule.lock().add(change.key.clone(), next.weight(&change.key), Instant::now() + LINGER_TIME);
     drop(keyspace);
     behind.due.notify_one();
-    settled
+    AcceptedChange { rows: u64::from(change.existed), recorded, has_moved: false }
 }
 
 /// The next record of a key whose present record is `known`, with all changes that are still to be
@@ -169,9 +163,4 @@ fn next_record(
         Sources::default()
     };
     KeyRecord::Pending { version, changes, entry, sources }
-}
-
-/// The key in Redis database 0. Groups apply to no other one.
-fn key_of<'c>(writes: &Writes, change: &'c OriginWrite) -> Key<'c> {
-    writes.core.store.key(0, forebay_cluster::slot_of(&change.key), &change.key)
 }

@@ -133,7 +133,7 @@ impl EventHandler {
 
     fn has_group_index(&self, group: &str) -> bool {
         let cache = &self.driver.cache;
-        cache.core.member().is_none_or(|member| member.has_level(levels::SMALL_GROUP_LISTS))
+        cache.core.has_level(levels::SMALL_GROUP_LISTS)
             && cache.origin.as_ref().is_some_and(|origin| origin.groups().with_group_index(group.as_bytes()).is_some())
     }
 }

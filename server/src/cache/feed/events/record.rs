@@ -27,7 +27,7 @@ impl EventHandler {
     }
 
     pub(super) fn record_invalidation(&self, names: &BTreeSet<String>) {
-        let Some(groups) = self.driver.cache.origin.as_ref().map(|origin| origin.groups()) else { return };
+        let Some(groups) = self.driver.cache.served_groups() else { return };
         for usage in names.iter().filter_map(|name| groups.usage_of(name)) {
             usage.invalidated_whole.fetch_add(1, Relaxed);
         }

@@ -3,26 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use bytes::Bytes;
 use forebay_origin::Value;
-use forebay_store::ValueRef;
 use serde_json::Value as Json;
 
 /// A sum of floating-point numbers depends on their order beyond this many digits.
 const DIGITS: usize = 11;
-
-/// `None` for a stream, which no group loads.
-pub(super) fn copy(value: ValueRef<'_>) -> Option<Value> {
-    let (own, mut digits) = (Bytes::copy_from_slice, itoa::Buffer::new());
-    Some(match value {
-        ValueRef::String(text) => Value::String(own(text.as_bytes(&mut Vec::new()))),
-        ValueRef::Hash(hash) => Value::Hash(hash.iter().map(|(field, value)| (own(field), own(value))).collect()),
-        ValueRef::List(list) => Value::List(list.iter().map(own).collect()),
-        ValueRef::Set(set) => Value::Set(set.iter().map(|member| own(member.as_bytes(&mut digits))).collect()),
-        ValueRef::SortedSet(set) => Value::SortedSet(set.iter().map(|(member, score)| (own(member), score)).collect()),
-        ValueRef::Stream(_) => return None,
-    })
-}
 
 /// The form in which values are equal if clients cannot tell them apart.
 pub(super) fn normalized(value: Value) -> Value {

@@ -97,8 +97,7 @@ async fn choose(cache: &Cache, groups: &Groups, is_due: impl Fn(&Rules) -> bool)
 
 /// Adds loaded keys with their idle seconds, and returns the number of visited entries.
 fn collect(cache: &Cache, slot: u16, is_due: impl Fn(&[u8]) -> bool, candidates: &mut Vec<(u64, Bytes)>) -> usize {
-    let (mut keyspace, mut keys, mut visits) =
-        (cache.core.store.lock(slot, cache.core.clock.unix_millis()), Vec::new(), 0);
+    let (mut keyspace, mut keys, mut visits) = (cache.core.lock_slot(slot), Vec::new(), 0);
     keyspace.visit_slot(slot, SlotCursor::default(), &mut |entry| {
         keys.extend((entry.filled_by().is_some() && is_due(entry.key())).then(|| Bytes::copy_from_slice(entry.key())));
         visits += 1;

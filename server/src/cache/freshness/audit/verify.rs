@@ -71,7 +71,7 @@ fn loaded_keys(cache: &Cache, slot: u16) -> BTreeSet<Bytes> {
     let (mut keys, mut next) = (BTreeSet::new(), Some(SlotCursor::default()));
     while let Some(cursor) = next {
         let mut visits = 0;
-        next = cache.core.store.lock(slot, cache.core.clock.unix_millis()).visit_slot(slot, cursor, &mut |entry| {
+        next = cache.core.lock_slot(slot).visit_slot(slot, cursor, &mut |entry| {
             keys.extend(entry.filled_by().map(|_| Bytes::copy_from_slice(entry.key())));
             visits += 1;
             visits < STEP

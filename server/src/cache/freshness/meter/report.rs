@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use forebay_origin::Xid;
-use forebay_store::{DigestLimits, Keyspace, Presence};
+use forebay_store::{DigestLimits, Key, Keyspace, Presence};
 
 use crate::cache::Cache;
 use crate::core::roles::Role;
@@ -52,34 +52,29 @@ impl KeyReport {
     /// Creates this node's report on a key of database 0.
     pub(super) fn of(cache: &Cache, key: &[u8], xid: Xid) -> KeyReport {
         let slot = forebay_cluster::slot_of(key);
-        let mut keyspace = cache.core.store.lock(slot, cache.core.clock.unix_millis());
+        let mut keyspace = cache.core.lock_slot(slot);
         let role = match cache.core.roles.get(slot) {
             Role::Owned | Role::Shared if cache.core.has_lease() => KeyRole::Owner,
             Role::Replica => KeyRole::Replica,
             _ => return KeyReport::default(),
         };
-        let entry = held(cache, &mut keyspace, (slot, key), (role, xid));
-        let changed = applied(cache, &keyspace, (slot, key), xid).filter(|_| role == KeyRole::Owner);
+        let entry = held(cache, &mut keyspace, &cache.core.store.key(0, slot, key), role, xid);
+        let changed = applied(cache, &keyspace, slot, key, xid).filter(|_| role == KeyRole::Owner);
         KeyReport { role, entry, changed }
     }
 }
 
-fn held(
-    cache: &Cache,
-    keyspace: &mut Keyspace<'_>,
-    (slot, name): (u16, &[u8]),
-    (role, xid): (KeyRole, Xid),
-) -> Option<EntryReport> {
-    let key = cache.core.store.key(0, slot, name);
-    let is_served = keyspace.presence(&key) != Presence::Missing
+fn held(cache: &Cache, keyspace: &mut Keyspace<'_>, key: &Key<'_>, role: KeyRole, xid: Xid) -> Option<EntryReport> {
+    let (slot, name) = (key.slot(), key.bytes());
+    let is_served = keyspace.presence(key) != Presence::Missing
         // A value with a pending write is not reported, because it is newer than the database's.
-        && !cache.unfinished.is_pending(keyspace, &key)
-        && !is_former(cache, name, keyspace.filled_by(&key));
+        && !cache.unfinished.is_pending(keyspace, key)
+        && !is_former(cache, name, keyspace.filled_by(key));
     if !is_served {
         return None;
     }
     let now = keyspace.now();
-    let stamp = keyspace.stamp(&key, COMPARED);
+    let stamp = keyspace.stamp(key, COMPARED);
     let ends_soon = stamp.deadline.is_some_and(|deadline| deadline - now < ENDS_SOON);
     let mut held = EntryReport {
         identity: stamp.digest.filter(|_| !ends_soon),
@@ -103,7 +98,7 @@ fn is_former(cache: &Cache, key: &[u8], filled_by: Option<u16>) -> bool {
     filled_by.is_some_and(|by| origin.groups().rules_of(key).is_none_or(|rules| rules.definition != by))
 }
 
-fn applied(cache: &Cache, keyspace: &Keyspace<'_>, (slot, key): (u16, &[u8]), xid: Xid) -> Option<i64> {
+fn applied(cache: &Cache, keyspace: &Keyspace<'_>, slot: u16, key: &[u8], xid: Xid) -> Option<i64> {
     let (xids, ago) = cache.freshness.recent.history(slot, key, Instant::now()).changed?;
     (xids.last() == Some(&xid)).then(|| keyspace.now() - ago.as_millis() as i64)
 }

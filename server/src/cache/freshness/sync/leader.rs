@@ -59,7 +59,7 @@ pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<(), Sy
 /// Other nodes may already load the keys of a new group. So its feed must know it, too.
 async fn await_agreed_groups(cache: &Cache) -> Result<(), SyncError> {
     let Some(member) = cache.core.member() else { return Ok(()) };
-    let state = member.membership.state().borrow().clone();
+    let state = member.state();
     let mut epochs = cache.core.changes.subscribe();
     epochs.wait_for(|epoch| *epoch >= state.epoch()).await.map(drop).map_err(|_| SyncError::NoLeader)
 }
@@ -121,11 +121,7 @@ fn suspended(cache: &Cache) -> BTreeSet<String> {
 /// replaces or removes within seconds of a migration.
 pub(crate) fn suspendable(cache: &Cache, feed: Feed) -> BTreeSet<String> {
     let (Some(origin), Some(view)) = (&cache.origin, cache.freshness.view_of(feed)) else { return BTreeSet::new() };
-    if cache
-        .core
-        .member()
-        .is_some_and(|it| require_release(&it.membership.state().borrow(), levels::SUSPENDED_GROUPS, "").is_err())
-    {
+    if cache.core.member().is_some_and(|it| require_release(&it.state(), levels::SUSPENDED_GROUPS, "").is_err()) {
         return BTreeSet::new();
     }
     let groups = origin.groups();

@@ -78,7 +78,7 @@ pub async fn preload(driver: CacheDriver) -> Infallible {
     let mut checks = crate::base::beat::every(CHECK_INTERVAL);
     loop {
         checks.tick().await;
-        let Some(groups) = cache.origin.as_ref().map(|origin| origin.groups()) else { continue };
+        let Some(groups) = cache.served_groups() else { continue };
         for rules in groups.rules() {
             let Some(query) = &rules.group.preload else { continue };
             let preloaded = by_group.entry(rules.group.name.clone()).or_default();

@@ -73,7 +73,7 @@ impl Inner {
         let allows_stale =
             |group| self.origin().rules(group, &flight.key).is_some_and(|rules| rules.group.stale_if_error.is_some());
         let lacks_nothing = |loaded: &Loaded| {
-            let (recent, slot) = (&self.node.cache.freshness.recent, self.key_of(flight).slot());
+            let (recent, slot) = (&self.node.cache.freshness.recent, self.node.key_in_db0(&flight.key).slot());
             loaded.snapshot.as_ref().is_none_or(|snapshot| recent.sees_changes(slot, &flight.key, snapshot))
         };
         match (outcome, earlier) {
@@ -88,7 +88,7 @@ impl Inner {
 
     /// Runs another round, if the key still has to be loaded.
     async fn next_round(&self, flight: &Flight) -> Option<LoadOutcome> {
-        let key = self.key_of(flight);
+        let key = self.node.key_in_db0(&flight.key);
         let group = self.group_of(&key)?;
         let start = self.begin_load(&key, LoadReason::Missing, self.node.clock.unix_millis())?;
         let round = Round { group, start, began: Instant::now() };
@@ -103,7 +103,7 @@ impl Inner {
         let answer = match answer {
             Ok(loaded) => {
                 let replicated = std::mem::take(&mut round.start.replicated);
-                let replicated = self.remove_old(&self.key_of(flight), round.group, replicated);
+                let replicated = self.remove_old(&self.node.key_in_db0(&flight.key), round.group, replicated);
                 self.is_gone_on_replicas(&replicated).await.map(|is_gone| (loaded, is_gone))
             }
             Err(error) => Err(error),
@@ -114,7 +114,7 @@ impl Inner {
     /// `answer` has the result of [`Inner::is_gone_on_replicas`] beside the value.
     fn conclude(&self, flight: &Flight, round: Round, answer: Result<(Loaded, bool), LoadError>) -> LoadOutcome {
         let Round { group, start: LoadStart { fence, .. }, began } = round;
-        let key = self.key_of(flight);
+        let key = self.node.key_in_db0(&flight.key);
         // The application's own keys need no database. It is asked only in case a migration has
         // changed their column's type.
         let is_own = || self.origin().groups().has_no_row(key.bytes());
@@ -123,7 +123,7 @@ impl Inner {
         match answer {
             Ok((loaded, is_gone)) => self.store(flight, &key, Answered { group, fence, loaded, began, is_gone }),
             Err(error) => {
-                self.node.store.lock(key.slot(), self.node.clock.unix_millis()).end_load(&key, &fence);
+                self.node.lock_slot(key.slot()).end_load(&key, &fence);
                 if self.origin().rules(group, key.bytes()).is_none() {
                     // The group was replaced, so its error does not matter.
                     return LoadOutcome::Replaced;
@@ -154,17 +154,14 @@ impl Inner {
             .kept_if(room && fits);
         let is_other_spelling = self.is_other_spelling(&group_now, flight, loaded);
         let was_missing = keyspace.presence(key) == Presence::Missing;
-        let stored = match has_seen_all {
-            _ if is_other_spelling => {
-                let _kept_out = keyspace.end_load(key, fence);
-                FillOutcome::Fenced
-            }
-            true => fill::store(&mut keyspace, key, loaded.value.as_ref(), rules, fence),
-            false => {
+        let stored = if has_seen_all && !is_other_spelling {
+            fill::store(&mut keyspace, key, loaded.value.as_ref(), rules, fence)
+        } else {
+            if !is_other_spelling {
                 self.node.cache.freshness.counts.late.fetch_add(1, Relaxed);
-                let _late = keyspace.end_load(key, fence);
-                FillOutcome::Fenced
             }
+            let _kept_out = keyspace.end_load(key, fence);
+            FillOutcome::Fenced
         };
         if stored == FillOutcome::Stored {
             self.finish_load(&mut keyspace, key, loaded, rules.keeps());
@@ -216,7 +213,7 @@ impl Inner {
         let rules = || self.origin().rules(group, key.bytes());
         let is_followed = || rules().is_some_and(|rules| rules.group.change_feed().is_some());
         if let Some(member) = self.node.member().filter(|_| !replicated.is_empty() && is_followed()) {
-            let mut keyspace = self.node.store.lock(key.slot(), self.node.clock.unix_millis());
+            let mut keyspace = self.node.lock_slot(key.slot());
             if keyspace.peek(key).is_some_and(|entry| entry.fill().is_some()) {
                 keyspace.discard(key);
                 member.replication.record_eviction(key.slot(), key.db(), key.bytes());
@@ -234,7 +231,7 @@ impl Inner {
     async fn is_gone_on_replicas(&self, replicated: &Recorded) -> Result<bool, LoadError> {
         let waits = !replicated.is_empty() && self.node.guards.has(Guard::Replicas);
         let Some(member) = self.node.member().filter(|_| waits) else { return Ok(true) };
-        let limit = self.load_timeout();
+        let limit = self.node.cache.load_timeout();
         let gone = tokio::time::timeout(limit, member.replication.held_by_all(replicated)).await;
         gone.map_err(|_| LoadError::Timeout { limit })
     }
@@ -244,13 +241,12 @@ impl Inner {
     /// may lack a change that the load has seen.
     fn finish_load(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, loaded: &Loaded, is_kept: bool) {
         let recent = &self.node.cache.freshness.recent;
-        match is_kept {
-            true => recent.stored(key.slot(), key.bytes(), loaded, Instant::now()),
-            false => {
-                recent.removed(key.slot(), key.bytes());
-                if keyspace.filled_by(key).is_some() {
-                    keyspace.discard(key);
-                }
+        if is_kept {
+            recent.stored(key.slot(), key.bytes(), loaded, Instant::now());
+        } else {
+            recent.removed(key.slot(), key.bytes());
+            if keyspace.filled_by(key).is_some() {
+                keyspace.discard(key);
             }
         }
     }
