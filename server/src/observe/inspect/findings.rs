@@ -148,11 +148,8 @@ impl Findings {
         let thin = state.slots().filter(|(_, slot)| slot.holders().count() < wanted).count();
         if let waiting @ 1.. = state.lost_slots().count() {
             let problem = format!("{waiting} slots have no owner, and wait for a node that may have their only copy");
-            self.add(
-                Level::Error,
-                &problem,
-                "Bring the missing nodes back. `forebay cluster drain NODE` gives up a node's keys",
-            );
+            let advice = "Bring the missing nodes back. `forebay cluster drain NODE` gives up a node's keys";
+            self.add(Level::Error, &problem, advice);
         } else if orphaned > 0 {
             let problem = format!("{orphaned} slots have no owner, so their requests fail");
             self.add(Level::Error, &problem, "A failover takes a few seconds. If this lasts, start the missing nodes");
@@ -215,11 +212,8 @@ impl Findings {
         }
         for table in node.cache.groups.held.lock().keys() {
             let problem = format!("The new table `{table}` is not served, because that would delete existing keys");
-            self.add(
-                Level::Error,
-                &problem,
-                "Rename the keys and run `forebay groups release`, or leave it out of `--tables`",
-            );
+            let advice = "Rename the keys and run `forebay groups release`, or leave it out of `--tables`";
+            self.add(Level::Error, &problem, advice);
         }
         let groups = origin.groups();
         if groups.is_empty() {
@@ -265,21 +259,15 @@ impl Findings {
         }
         if recent.iter().any(|point| point.stale_values > 0.0) {
             let problem = "The freshness meter has found values that were stale a minute after their commit";
-            self.add(
-                Level::Warning,
-                problem,
-                "The feed leader's log names the keys: send `FOREBAY.INVALIDATE` for them",
-            );
+            let advice = "The feed leader's log names the keys: send `FOREBAY.INVALIDATE` for them";
+            self.add(Level::Warning, problem, advice);
         }
         if let Some(error) = &node.snapshots.status().error {
             self.add(Level::Error, "The last snapshot was not saved", error);
         }
         if forebay_tasks::has_panicked_within(REPORT_PERIOD) {
-            self.add(
-                Level::Error,
-                "A task has failed with an internal error",
-                "Report the log's lines with `panicked`",
-            );
+            let advice = "Report the log's lines with `panicked`";
+            self.add(Level::Error, "A task has failed with an internal error", advice);
         }
         for guard in node.guards.off() {
             let problem = format!("The guard `{guard}` is off, so clients can get wrong replies");

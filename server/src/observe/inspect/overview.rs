@@ -106,7 +106,7 @@ fn group_counts(answers: &[(NodeNumber, NodeHealth)]) -> Vec<(NodeNumber, usize)
 
 impl NodeHealth {
     pub(super) fn of(node: &Node, history_millis: i64) -> NodeHealth {
-        let (now_ms, groups) = (node.clock.unix_millis(), node.cache.origin.as_ref().map(|origin| origin.groups()));
+        let (now_ms, groups) = (node.clock.unix_millis(), node.cache.served_groups());
         let checks = node.cache.freshness.meter.totals().share(AFTER_A_SECOND);
         let state = NodeState {
             uptime_ms: now_ms - node.identity.started_at,

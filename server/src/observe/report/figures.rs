@@ -53,24 +53,28 @@ impl Figures {
     pub fn keys_per_batch(&self) -> f64 {
         self.batch_keys as f64 / self.batches.max(1) as f64
     }
+
+    fn combine(self, other: Figures, with: fn(u64, u64) -> u64) -> Figures {
+        Figures {
+            commands: with(self.commands, other.commands),
+            hits: with(self.hits, other.hits),
+            misses: with(self.misses, other.misses),
+            loads: with(self.loads, other.loads),
+            coalesced: with(self.coalesced, other.coalesced),
+            batches: with(self.batches, other.batches),
+            batch_keys: with(self.batch_keys, other.batch_keys),
+            failed_loads: with(self.failed_loads, other.failed_loads),
+            stale_served: with(self.stale_served, other.stale_served),
+            expired: with(self.expired, other.expired),
+            evicted: with(self.evicted, other.evicted),
+        }
+    }
 }
 
 impl Sum for Figures {
     /// The totals of several nodes.
     fn sum<I: Iterator<Item = Figures>>(all: I) -> Figures {
-        all.fold(Figures::default(), |sum, one| Figures {
-            commands: sum.commands + one.commands,
-            hits: sum.hits + one.hits,
-            misses: sum.misses + one.misses,
-            loads: sum.loads + one.loads,
-            coalesced: sum.coalesced + one.coalesced,
-            batches: sum.batches + one.batches,
-            batch_keys: sum.batch_keys + one.batch_keys,
-            failed_loads: sum.failed_loads + one.failed_loads,
-            stale_served: sum.stale_served + one.stale_served,
-            expired: sum.expired + one.expired,
-            evicted: sum.evicted + one.evicted,
-        })
+        all.fold(Figures::default(), |sum, one| sum.combine(one, |sum, one| sum + one))
     }
 }
 
@@ -80,19 +84,7 @@ impl Sub for Figures {
     /// The difference to `earlier`. If a counter was reset in between and is now lower, its
     /// difference is zero.
     fn sub(self, earlier: Figures) -> Figures {
-        Figures {
-            commands: self.commands.saturating_sub(earlier.commands),
-            hits: self.hits.saturating_sub(earlier.hits),
-            misses: self.misses.saturating_sub(earlier.misses),
-            loads: self.loads.saturating_sub(earlier.loads),
-            coalesced: self.coalesced.saturating_sub(earlier.coalesced),
-            batches: self.batches.saturating_sub(earlier.batches),
-            batch_keys: self.batch_keys.saturating_sub(earlier.batch_keys),
-            failed_loads: self.failed_loads.saturating_sub(earlier.failed_loads),
-            stale_served: self.stale_served.saturating_sub(earlier.stale_served),
-            expired: self.expired.saturating_sub(earlier.expired),
-            evicted: self.evicted.saturating_sub(earlier.evicted),
-        }
+        self.combine(earlier, u64::saturating_sub)
     }
 }
 

@@ -59,11 +59,8 @@ pub fn render(node: &Node) -> prometheus::Result<Vec<u8>> {
 fn process(node: &Node, families: &mut Families) {
     let zone = node.identity.zone.as_deref().unwrap_or_default();
     let labels = [("version", env!("CARGO_PKG_VERSION")), ("node", node.identity.node_id.as_str()), ("zone", zone)];
-    families.gauges(
-        "forebay_build_info",
-        "Always 1. The labels have the version, the node's id and its zone.",
-        [(labels_of(&labels), 1.0)],
-    );
+    let help = "Always 1. The labels have the version, the node's id and its zone.";
+    families.gauges("forebay_build_info", help, [(labels_of(&labels), 1.0)]);
     let uptime = (node.clock.unix_millis() - node.identity.started_at) as f64 / 1000.0;
     families.gauge("forebay_uptime_seconds", "Seconds since the start.", uptime);
     let cpu = process::cpu_time();
@@ -82,11 +79,8 @@ fn process(node: &Node, families: &mut Families) {
     let limit = node.settings.maxmemory.load(Relaxed);
     let kinds =
         [("allocated", memory::used()), ("peak", memory::peak()), ("resident", memory::resident()), ("limit", limit)];
-    families.gauges(
-        "forebay_memory_bytes",
-        help,
-        kinds.map(|(kind, bytes)| (labels_of(&[("kind", kind)]), bytes as f64)),
-    );
+    let kinds = kinds.map(|(kind, bytes)| (labels_of(&[("kind", kind)]), bytes as f64));
+    families.gauges("forebay_memory_bytes", help, kinds);
 }
 
 fn connections(node: &Node, families: &mut Families) {
@@ -120,11 +114,8 @@ fn commands(node: &Node, families: &mut Families) {
         totals.iter().map(move |(name, totals)| (labels_of(&[("command", name)]), count(totals)))
     };
     families.counters("forebay_requests_total", "Requests that ran, by command.", counts(|totals| totals.calls));
-    families.counters(
-        "forebay_requests_failed_total",
-        "Requests that ran and returned an error.",
-        counts(|totals| totals.failed),
-    );
+    let help = "Requests that ran and returned an error.";
+    families.counters("forebay_requests_failed_total", help, counts(|totals| totals.failed));
     let help = "Requests refused before they ran, for example because of wrong arity or a lack of memory.";
     families.counters("forebay_requests_rejected_total", help, counts(|totals| totals.rejected));
     let durations = totals.iter().map(|(name, totals)| (labels_of(&[("command", name)]), duration_histogram(totals)));
@@ -223,11 +214,8 @@ fn freshness(node: &Node, families: &mut Families) {
     let emptied = freshness.emptied.all();
     let emptied =
         emptied.iter().map(|([group, table], it)| (labels_of(&[("group", group), ("table", table)]), it.commits));
-    families.counters(
-        "forebay_group_emptied_total",
-        "Commits of a table that invalidated every key of a group.",
-        emptied,
-    );
+    let help = "Commits of a table that invalidated every key of a group.";
+    families.counters("forebay_group_emptied_total", help, emptied);
     let kinds = (0..AGES.len()).flat_map(|age| Place::ALL.map(|place| (age, place)));
     let samples = kinds.flat_map(|(age, place)| Verdict::ALL.map(|verdict| (age, place, verdict)));
     let samples = samples.map(|(age, place, verdict)| {
@@ -245,13 +233,9 @@ fn freshness(node: &Node, families: &mut Families) {
     families.counters("forebay_audited_entries_total", "Loaded entries that were compared with the database.", audited);
     let feeds = freshness.feeds();
     let label = |feed: &Feed| labels_of(&[("feed", feed.as_str())]);
-    let is_followed = |state: FeedState| f64::from(u8::from(state == FeedState::Following));
     let help = "1 while the feed reports changes, otherwise 0. Only the node that reads the feed has this metric.";
-    families.gauges(
-        "forebay_feed_following",
-        help,
-        feeds.iter().map(|(feed, status)| (label(feed), is_followed(status.state))),
-    );
+    let following = feeds.iter().map(|(feed, status)| (label(feed), f64::from(status.state == FeedState::Following)));
+    families.gauges("forebay_feed_following", help, following);
     let help = "Age of the oldest commit that may not have taken effect. Below 3 s, only changes that the feed has read count.";
     let lags = freshness.lags().map(|(feed, lag)| (label(&feed), lag.as_secs_f64()));
     families.gauges("forebay_feed_lag_seconds", help, lags);
@@ -329,18 +313,12 @@ fn writes(node: &Node, families: &mut Families) {
     let (keys, bytes, oldest) = behind.pending();
     families.gauge("forebay_behind_pending_keys", "Keys with writes that have not reached the origin.", keys as f64);
     families.gauge("forebay_behind_pending_bytes", "Bytes of writes that have not reached the origin.", bytes as f64);
-    families.gauge(
-        "forebay_behind_oldest_seconds",
-        "Age of the oldest write that has not reached the origin.",
-        oldest.as_secs_f64(),
-    );
+    let help = "Age of the oldest write that has not reached the origin.";
+    families.gauge("forebay_behind_oldest_seconds", help, oldest.as_secs_f64());
     let help = "New tables that are not served, because existing keys could be their rows.";
     families.gauge("forebay_held_tables", help, node.cache.groups.held.lock().len() as f64);
-    families.gauge(
-        "forebay_damaged_files",
-        "Files with damaged content that the data directory had after the start.",
-        node.snapshots.damaged_files() as f64,
-    );
+    let help = "Files with damaged content that the data directory had after the start.";
+    families.gauge("forebay_damaged_files", help, node.snapshots.damaged_files() as f64);
 }
 
 fn snapshots(node: &Node, families: &mut Families) {
@@ -350,11 +328,8 @@ fn snapshots(node: &Node, families: &mut Families) {
     let interval = node.snapshots.interval.unwrap_or_default();
     families.gauge("forebay_snapshot_interval_seconds", "The value of --save. 0 if it is off.", interval.as_secs_f64());
     let age = node.snapshots.interval.map_or(0, |_| node.clock.unix_millis() - status.current_at);
-    families.gauge(
-        "forebay_snapshot_age_seconds",
-        "Time since the snapshot last had all data of this node. 0 without --save.",
-        age as f64 / 1000.0,
-    );
+    let help = "Time since the snapshot last had all data of this node. 0 without --save.";
+    families.gauge("forebay_snapshot_age_seconds", help, age as f64 / 1000.0);
 }
 
 fn disk(node: &Node, families: &mut Families) {
@@ -394,11 +369,8 @@ fn groups(groups: &[GroupStatus], families: &mut Families) {
     let counts = |count: fn(&GroupStatus) -> u64| {
         groups.iter().map(move |group| (labels_of(&[("group", &group.name)]), count(group)))
     };
-    families.counters(
-        "forebay_group_reads_total",
-        "Reads by group. An estimate under load.",
-        counts(|group| group.usage.reads),
-    );
+    let help = "Reads by group. An estimate under load.";
+    families.counters("forebay_group_reads_total", help, counts(|group| group.usage.reads));
     families.counters("forebay_group_loads_total", "Loads by group.", counts(|group| group.loads));
     families.counters("forebay_group_errors_total", "Loads that ended in an error.", counts(|group| group.errors));
     let help = "Loads that needed no query, because no row can have the key.";
@@ -412,11 +384,8 @@ fn groups(groups: &[GroupStatus], families: &mut Families) {
 }
 
 fn targets(status: &OriginStatus, families: &mut Families) {
-    families.gauge(
-        "forebay_origin_waiting_loads",
-        "Loads that wait for a query to begin or to end.",
-        status.waiting_loads as f64,
-    );
+    let help = "Loads that wait for a query to begin or to end.";
+    families.gauge("forebay_origin_waiting_loads", help, status.waiting_loads as f64);
     let help = "Loads refused because too many were waiting.";
     families.counter("forebay_origin_refused_loads_total", help, status.refused_loads);
     let targets = &status.targets;
@@ -431,32 +400,20 @@ fn targets(status: &OriginStatus, families: &mut Families) {
             (target_labels(target, Some(("state", name))), is)
         })
     });
-    families.gauges(
-        "forebay_origin_breaker_state",
-        "1 for the present state of the circuit breaker, 0 for its other states.",
-        breakers,
-    );
+    let help = "1 for the present state of the circuit breaker, 0 for its other states.";
+    families.gauges("forebay_origin_breaker_state", help, breakers);
     let latencies =
         targets.iter().filter_map(|target| Some((target_labels(target, None), target.latency?.as_secs_f64())));
     families.gauges("forebay_origin_latency_seconds", "Moving average of the query times.", latencies);
     let counts = |count: fn(&TargetStatus) -> u64| {
         targets.iter().map(move |target| (target_labels(target, None), count(target)))
     };
-    families.counters(
-        "forebay_origin_queries_total",
-        "Queries that a database answered.",
-        counts(|target| target.queries),
-    );
-    families.counters(
-        "forebay_origin_failures_total",
-        "Queries and probes that failed because of the connection or a timeout.",
-        counts(|target| target.failures),
-    );
-    families.counters(
-        "forebay_origin_breaker_openings_total",
-        "Times that the circuit breaker opened.",
-        counts(|target| target.openings),
-    );
+    let help = "Queries that a database answered.";
+    families.counters("forebay_origin_queries_total", help, counts(|target| target.queries));
+    let help = "Queries and probes that failed because of the connection or a timeout.";
+    families.counters("forebay_origin_failures_total", help, counts(|target| target.failures));
+    let help = "Times that the circuit breaker opened.";
+    families.counters("forebay_origin_breaker_openings_total", help, counts(|target| target.openings));
 }
 
 const BREAKER_STATES: [(BreakerState, &str); 4] = [

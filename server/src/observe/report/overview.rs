@@ -29,9 +29,10 @@ pub enum Cell {
 
 /// All sections.
 pub fn all(node: &Node) -> Vec<Section> {
-    let mut all = match node.is_frontend() {
-        true => Vec::new(),
-        false => vec![sections::groups(node), sections::databases(node), sections::feeds(node)],
+    let mut all = if node.is_frontend() {
+        Vec::new()
+    } else {
+        vec![sections::groups(node), sections::databases(node), sections::feeds(node)]
     };
     all.extend([sections::cluster(node), sections::figures(node)]);
     all
@@ -40,12 +41,11 @@ pub fn all(node: &Node) -> Vec<Section> {
 /// The sections about the node's dependencies: the databases, the groups whose loads fail, and the
 /// change feeds. A frontend has no database, and depends only on the cluster.
 pub fn dependencies(node: &Node) -> Vec<Section> {
-    match node.is_frontend() {
-        true => vec![sections::cluster(node)],
-        false => {
-            let failing = sections::failing_groups(node).into_iter();
-            std::iter::once(sections::databases(node)).chain(failing).chain([sections::feeds(node)]).collect()
-        }
+    if node.is_frontend() {
+        vec![sections::cluster(node)]
+    } else {
+        let failing = sections::failing_groups(node).into_iter();
+        std::iter::once(sections::databases(node)).chain(failing).chain([sections::feeds(node)]).collect()
     }
 }
 

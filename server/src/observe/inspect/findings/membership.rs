@@ -8,18 +8,12 @@ impl Findings {
         let Some(member) = node.member() else { return };
         if let slots @ 1.. = member.health.lost_slots() {
             let problem = format!("{slots} slots have lost their last up-to-date copy within the last hour");
-            self.add(
-                Level::Error,
-                &problem,
-                "Rows are loaded again. Restore other keys from a backup, and consider `--save`",
-            );
+            let advice = "Rows are loaded again. Restore other keys from a backup, and consider `--save`";
+            self.add(Level::Error, &problem, advice);
         }
         if member.health.other_origin.lock().is_some() {
-            self.add(
-                Level::Error,
-                "Members use different databases",
-                "Give all nodes the same `--origin`. The log names both",
-            );
+            let advice = "Give all nodes the same `--origin`. The log names both";
+            self.add(Level::Error, "Members use different databases", advice);
         }
         if let Some((peer, _)) = member.replication.clocks.furthest_ahead() {
             self.add(Level::Warning, &format!("The clock of node {peer} is ahead"), "Synchronize the clocks (NTP)");

@@ -42,11 +42,8 @@ fn health(member: &LocalMember, families: &mut Families) {
     let help = "1 while this node and the next member reach different databases.";
     families.gauge("forebay_origin_mismatch", help, f64::from(health.other_origin.lock().is_some()));
     let lead = member.replication.clocks.furthest_ahead().map_or(0.0, |(_, lead)| lead.as_secs_f64());
-    families.gauge(
-        "forebay_clock_skew_seconds",
-        "Lead of the clock that is furthest ahead of this node's. 0 below 2 s.",
-        lead,
-    );
+    let help = "Lead of the clock that is furthest ahead of this node's. 0 below 2 s.";
+    families.gauge("forebay_clock_skew_seconds", help, lead);
     let help = "Times that this node has lost its lease while its process was paused or throttled.";
     families.counter("forebay_process_stalls_total", help, health.starvations.load(Relaxed));
 }
