@@ -213,20 +213,21 @@ pub(super) fn parameter<'q>(query: Option<&'q str>, name: &str) -> Option<&'q st
 
 async fn content_type(engine: &Engine, connection: &Connection, key: &[u8], value: &[u8]) -> &'static str {
     let node = engine.node();
-    let is_json = match node.is_frontend() {
+    let is_json = if node.is_frontend() {
         // A frontend, a process that only forwards requests, has no groups. So it asks a node for
         // the group, unless the value cannot be JSON.
-        true => may_be_json(value) && is_of_a_json_group(&explain(engine, connection, key).await),
-        false => {
-            let origin = node.cache.origin.as_ref();
-            let shape = origin.and_then(|origin| Some(origin.groups().rules_of(key)?.group.as_));
-            shape.is_some_and(Shape::is_json)
-        }
+        may_be_json(value) && is_of_a_json_group(&explain(engine, connection, key).await)
+    } else {
+        let origin = node.cache.origin.as_ref();
+        let shape = origin.and_then(|origin| Some(origin.groups().rules_of(key)?.group.as_));
+        shape.is_some_and(Shape::is_json)
     };
-    match is_json {
-        true => JSON,
-        false if std::str::from_utf8(value).is_ok() => TEXT,
-        false => BYTES,
+    if is_json {
+        JSON
+    } else if std::str::from_utf8(value).is_ok() {
+        TEXT
+    } else {
+        BYTES
     }
 }
 
@@ -255,9 +256,10 @@ fn no_key() -> Response {
 fn bad_body(error: &axum::Error, limit: usize) -> Response {
     use std::error::Error;
     let is_too_long = error.source().is_some_and(|source| source.is::<http_body_util::LengthLimitError>());
-    match is_too_long {
-        true => text(StatusCode::PAYLOAD_TOO_LARGE, format!("a value may have at most {limit} bytes\n")),
-        false => text(StatusCode::BAD_REQUEST, format!("the value did not arrive: {error}\n")),
+    if is_too_long {
+        text(StatusCode::PAYLOAD_TOO_LARGE, format!("a value may have at most {limit} bytes\n"))
+    } else {
+        text(StatusCode::BAD_REQUEST, format!("the value did not arrive: {error}\n"))
     }
 }
 

@@ -19,9 +19,10 @@ use crate::observe::report::overview;
 /// requests wait. A database that is down does not change the status, because the node still
 /// answers from memory, and the other nodes have the same database.
 pub(super) async fn health(State(engine): State<Arc<Engine>>) -> (StatusCode, &'static str) {
-    match engine.node().gates.is_draining() {
-        false => (StatusCode::OK, "serving\n"),
-        true => (StatusCode::SERVICE_UNAVAILABLE, "draining\n"),
+    if engine.node().gates.is_draining() {
+        (StatusCode::SERVICE_UNAVAILABLE, "draining\n")
+    } else {
+        (StatusCode::OK, "serving\n")
     }
 }
 
@@ -44,10 +45,11 @@ pub(super) async fn ready(
         }
         readiness => readiness,
     };
-    match is_full(query.as_deref()) {
-        true => api::refusal_of_text(&engine, &connection)
-            .unwrap_or_else(|| (status, console::text(text.trim_end(), &overview::dependencies(node)))),
-        false => (status, text),
+    if is_full(query.as_deref()) {
+        api::refusal_of_text(&engine, &connection)
+            .unwrap_or_else(|| (status, console::text(text.trim_end(), &overview::dependencies(node))))
+    } else {
+        (status, text)
     }
 }
 

@@ -61,12 +61,12 @@ fn account(node: &Node, login: Option<&Login>) -> Option<Arc<Account>> {
 
 /// Checks host and password only for `/ready?full`, which shows the database's address and errors.
 pub(super) async fn require_for_full(state: State<Arc<Engine>>, request: Request, next: Next) -> Response {
-    match health::is_full(request.uri().query()) {
-        true => match hosts::refusal(state.node(), &request) {
-            None => require(state, request, next).await,
-            Some(response) => response,
-        },
-        false => next.run(request).await,
+    if !health::is_full(request.uri().query()) {
+        return next.run(request).await;
+    }
+    match hosts::refusal(state.node(), &request) {
+        None => require(state, request, next).await,
+        Some(response) => response,
     }
 }
 
