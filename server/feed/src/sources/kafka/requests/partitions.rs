@@ -135,6 +135,7 @@ impl Request for Fetch<'_> {
         write_by_topic(writer, self.partitions, |writer, from| {
             writer.int32(from.partition);
             if is_later {
+                // Only replicas send their first offset, in place of -1.
                 writer.int32(from.epoch).int64(from.offset).int64(-1);
             } else {
                 writer.int64(from.offset);
