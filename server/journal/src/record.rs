@@ -295,51 +295,51 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn a_record_is_decoded_and_a_truncated_one_is_refused(
-                epoch in any::<u64>(), sequence in any::<u64>(), removes in any::<bool>(),
-                saves in prop::option::of(prop_oneof![fields(), value().prop_map(NewValue::Whole)]),
-                entry in prop::option::of(value()), done in any::<bool>(), rest in value(),
-                earlier in prop::option::of(changes()),
-            ) {
-                let (version, mut sources) = (Version { epoch, sequence }, Sources::default());
-                for (epoch, change) in (1..).zip(earlier.unwrap_or_default()) {
-                    sources = sources.and_write(Version { epoch, sequence }, change);
-                }
-                let record = if done {
-    KeyRecord::Done { version }
-    } else {
-    KeyRecord::Pending { version, changes: Changes { removes, saves }, entry, sources }
-    };
-                let bytes = record.encode();
-                prop_assert_eq!(KeyRecord::decode(bytes.clone()), Some(record));
-                prop_assert_eq!(KeyRecord::may_have_length(&bytes, bytes.len()), !done);
-                prop_assert!(!KeyRecord::may_have_length(&bytes, bytes.len() + 1));
-                for length in 0..bytes.len() {
-                    prop_assert_eq!(KeyRecord::decode(bytes.slice(..length)), None);
-                }
-                let _read = KeyRecord::decode(rest);
+        #[test]
+        fn a_record_is_decoded_and_a_truncated_one_is_refused(
+            epoch in any::<u64>(), sequence in any::<u64>(), removes in any::<bool>(),
+            saves in prop::option::of(prop_oneof![fields(), value().prop_map(NewValue::Whole)]),
+            entry in prop::option::of(value()), done in any::<bool>(), rest in value(),
+            earlier in prop::option::of(changes()),
+        ) {
+            let (version, mut sources) = (Version { epoch, sequence }, Sources::default());
+            for (epoch, change) in (1..).zip(earlier.unwrap_or_default()) {
+                sources = sources.and_write(Version { epoch, sequence }, change);
             }
+            let record = if done {
+                KeyRecord::Done { version }
+            } else {
+                KeyRecord::Pending { version, changes: Changes { removes, saves }, entry, sources }
+            };
+            let bytes = record.encode();
+            prop_assert_eq!(KeyRecord::decode(bytes.clone()), Some(record));
+            prop_assert_eq!(KeyRecord::may_have_length(&bytes, bytes.len()), !done);
+            prop_assert!(!KeyRecord::may_have_length(&bytes, bytes.len() + 1));
+            for length in 0..bytes.len() {
+                prop_assert_eq!(KeyRecord::decode(bytes.slice(..length)), None);
+            }
+            let _read = KeyRecord::decode(rest);
+        }
 
-            /// Merged changes leave the same row as single changes. This holds even if the database
-            /// gets them before later changes are merged in, and if it gets them twice.
-            #[test]
-            fn merged_changes_have_the_same_effect_as_single_ones(changes in changes(), first in 0_usize..8, old in fields()) {
-                let mut one_by_one: Row = None;
-                carry_out(&mut one_by_one, &WriteChange::Save(old));
-                let mut in_one = one_by_one.clone();
-                let mut merged = Changes::default();
-                for (place, change) in changes.iter().enumerate() {
-                    carry_out(&mut one_by_one, change);
-                    merged = merged.and(change.clone());
-                    if place <= first {
-                        merged.writes(&Bytes::new()).iter().for_each(|write| carry_out(&mut in_one, &write.change));
-                    }
-                }
-                for _ in 0..2 {
+        /// Merged changes leave the same row as single changes. This holds even if the database
+        /// gets them before later changes are merged in, and if it gets them twice.
+        #[test]
+        fn merged_changes_have_the_same_effect_as_single_ones(changes in changes(), first in 0_usize..8, old in fields()) {
+            let mut one_by_one: Row = None;
+            carry_out(&mut one_by_one, &WriteChange::Save(old));
+            let mut in_one = one_by_one.clone();
+            let mut merged = Changes::default();
+            for (place, change) in changes.iter().enumerate() {
+                carry_out(&mut one_by_one, change);
+                merged = merged.and(change.clone());
+                if place <= first {
                     merged.writes(&Bytes::new()).iter().for_each(|write| carry_out(&mut in_one, &write.change));
                 }
-                prop_assert_eq!(in_one, one_by_one);
             }
+            for _ in 0..2 {
+                merged.writes(&Bytes::new()).iter().for_each(|write| carry_out(&mut in_one, &write.change));
+            }
+            prop_assert_eq!(in_one, one_by_one);
         }
+    }
 }

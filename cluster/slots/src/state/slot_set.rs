@@ -220,26 +220,26 @@ mod tests {
     }
 
     proptest! {
-            #![proptest_config(ProptestConfig::with_cases(64))]
+        #![proptest_config(ProptestConfig::with_cases(64))]
 
-            #[test]
-            fn it_behaves_like_a_btree_set(steps in prop::collection::vec((any::<bool>(), 0..SLOT_COUNT, 1..200u16), 0..40)) {
-                let (mut set, mut model) = (SlotSet::new(), BTreeSet::new());
-                for (is_added, first, length) in steps {
-                    for slot in first..first.saturating_add(length).min(SLOT_COUNT) {
-                        if is_added {
-    prop_assert_eq!(set.insert(slot), model.insert(slot));
-    } else {
-    prop_assert_eq!(set.remove(slot), model.remove(&slot));
-    }
+        #[test]
+        fn it_behaves_like_a_btree_set(steps in prop::collection::vec((any::<bool>(), 0..SLOT_COUNT, 1..200u16), 0..40)) {
+            let (mut set, mut model) = (SlotSet::new(), BTreeSet::new());
+            for (is_added, first, length) in steps {
+                for slot in first..first.saturating_add(length).min(SLOT_COUNT) {
+                    if is_added {
+                        prop_assert_eq!(set.insert(slot), model.insert(slot));
+                    } else {
+                        prop_assert_eq!(set.remove(slot), model.remove(&slot));
                     }
                 }
-                prop_assert_eq!(set.len(), model.len());
-                prop_assert_eq!(set.is_empty(), model.is_empty());
-                prop_assert!(set.iter().eq(model.iter().copied()));
-                prop_assert!((0..SLOT_COUNT).all(|slot| set.contains(slot) == model.contains(&slot)));
-                let bytes = postcard::to_stdvec(&set).unwrap();
-                prop_assert_eq!(postcard::from_bytes::<SlotSet>(&bytes).unwrap(), set);
             }
+            prop_assert_eq!(set.len(), model.len());
+            prop_assert_eq!(set.is_empty(), model.is_empty());
+            prop_assert!(set.iter().eq(model.iter().copied()));
+            prop_assert!((0..SLOT_COUNT).all(|slot| set.contains(slot) == model.contains(&slot)));
+            let bytes = postcard::to_stdvec(&set).unwrap();
+            prop_assert_eq!(postcard::from_bytes::<SlotSet>(&bytes).unwrap(), set);
         }
+    }
 }

@@ -109,11 +109,12 @@ pub(super) fn path_or_none(text: &str) -> Result<Option<PathBuf>, BadValue> {
 pub(super) fn port(text: &str) -> Result<u16, BadValue> {
     text.parse().map_err(|_| {
         let hint = if text.starts_with("tcp://") {
-// https://kubernetes.io/docs/tutorials/services/connect-applications-service/#environment-variables
-"Kubernetes sets this variable for a service named forebay: set enableServiceLinks: false in the pod, or pass the flag"
-} else {
-"write a number from 0 to 65535; 0 takes a free port"
-};
+            // https://kubernetes.io/docs/tutorials/services/connect-applications-service/#environment-variables
+            "Kubernetes sets this variable for a service named forebay: set enableServiceLinks: false in the pod, or \
+             pass the flag"
+        } else {
+            "write a number from 0 to 65535; 0 takes a free port"
+        };
         BadValue::new(format!("`{text}` is not a port"), hint)
     })
 }
