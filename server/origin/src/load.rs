@@ -152,6 +152,9 @@ pub enum LoadError {
         /// The load timeout.
         limit: Duration,
     },
+    /// The origin has answered, but the value must wait for a replica that may have an older one.
+    #[error("the key was loaded, but a node with a replica of it did not answer within {limit:?}")]
+    ReplicaTimeout { limit: Duration },
     /// The limit on waiting loads is reached.
     #[error("{limit} loads are waiting already")]
     TooManyWaiting { limit: usize },
@@ -192,9 +195,13 @@ impl LoadError {
     /// The error line of a RESP reply, without the `-` and the line end.
     ///
     /// `ORIGINDOWN` means that a retry can help. `ORIGINERR` means that the group or its data must
-    /// be corrected.
+    /// be corrected. `TRYAGAIN` means that the cause is another node.
     pub fn reply(&self) -> String {
-        let word = if self.is_unanswered() { "ORIGINDOWN" } else { "ORIGINERR" };
+        let word = match self {
+            LoadError::ReplicaTimeout { .. } => "TRYAGAIN",
+            _ if self.is_unanswered() => "ORIGINDOWN",
+            _ => "ORIGINERR",
+        };
         // A line end in the database's message would end the reply early.
         format!("{word} {self}").replace(['\r', '\n'], " ")
     }
@@ -208,8 +215,8 @@ impl LoadError {
     }
 
     /// True if the load got no answer from the origin, for example because it is down or too many
-    /// loads wait for it. False if the origin answered with an error. `stale_if_error` applies only
-    /// to loads without an answer.
+    /// loads wait for it. False if the origin answered, even with an error. `stale_if_error`
+    /// applies only to loads without an answer.
     pub fn is_unanswered(&self) -> bool {
         !matches!(
             self,
@@ -217,6 +224,7 @@ impl LoadError {
                 | LoadError::Shape { .. }
                 | LoadError::TooLarge { .. }
                 | LoadError::RequestTooLarge { .. }
+                | LoadError::ReplicaTimeout { .. }
         )
     }
 }

@@ -6,8 +6,18 @@ use std::time::Duration;
 
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
+
+const GROUPS: &str = r#"
+[[group]]
+name = "thing"
+key = "thing:{id}"
+load = "SELECT name FROM things WHERE id = $1"
+as = "string"
+ttl = "1h"
+"#;
 
 #[test]
 fn a_replica_whose_clock_is_ahead_frees_no_key_of_its_owner() {
@@ -52,4 +62,26 @@ fn a_longer_node_timeout_lets_throttled_nodes_serve() {
     cluster.nodes.iter().for_each(NodeProcess::resume);
     assert_eq!(writer.join().unwrap(), vec![Reply::ok(); 20]);
     assert!(cluster.nodes.iter().all(|node| !node.output().contains("declared down")));
+}
+
+#[test]
+fn a_loaded_value_waits_for_a_silent_replica_beyond_the_load_timeout() {
+    let database =
+        Database::start("CREATE TABLE things (id int PRIMARY KEY, name text); INSERT INTO things VALUES (1, 'one');");
+    let args = format!("--origin {} --origin-load-timeout 2s --node-timeout 8s", database.url());
+    let cluster = Cluster::start(ClusterOptions { config: Some(GROUPS.to_owned()), ..ClusterOptions::with(&args) });
+    let owner = cluster.owner_of("thing:1");
+    let follows = |node: &usize| cluster.nodes[*node].info("cluster", "raft_role").is_some_and(|role| role != "leader");
+    let replica = cluster.others(owner).into_iter().find(follows).expect("a cluster has one leader");
+    let mut client = cluster.nodes[owner].connect();
+    cluster.nodes[replica].pause();
+    // The load waits for this write, because both keys have the same slot.
+    assert_eq!(client.command("SET {thing:1}other value"), Reply::ok());
+    let reader = thread::spawn(move || client.command("GET thing:1"));
+    // The length of the fault: more than the load timeout, and less than the node timeout.
+    thread::sleep(Duration::from_secs(4));
+    let has_waited = !reader.is_finished();
+    cluster.nodes[replica].resume();
+    assert_eq!(reader.join().unwrap(), Reply::bulk("one"));
+    assert!(has_waited, "the value was served while a replica lacked an earlier change");
 }

@@ -88,6 +88,9 @@ pub async fn follow(
         // old role, the node would serve a slot that it has lost. So all roles are set before.
         membership.set_followed_epoch(state.epoch());
         publish(&node, topologies.build(&state, number));
+        // If states arrive faster than they are applied, nothing else here yields, and a shutdown
+        // cannot cancel this task. The node would stay an in-sync replica with its peer port closed.
+        tokio::task::yield_now().await;
         // Neither channel can close, because `membership` holds both senders.
         tokio::select! {
             _ = states.changed() => {}

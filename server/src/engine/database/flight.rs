@@ -44,6 +44,7 @@ mod sending;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dashmap::DashMap;
@@ -59,6 +60,7 @@ use tokio_util::task::TaskTracker;
 use crate::base::error::CommandError;
 use crate::cache::freshness::fill;
 use crate::cache::freshness::fill::{LoadOutcome, LoadResult};
+use crate::engine::ACK_TIMEOUT;
 use crate::node::Node;
 use crate::replication::Recorded;
 use crate::writes::behind;
@@ -100,6 +102,8 @@ pub(in crate::engine) struct Flight {
     round: AtomicU32,
     /// True if a request has waited for the flight.
     is_awaited: AtomicBool,
+    /// True if a loaded value has had to wait for replicas. The load timeout does not limit that wait.
+    is_delayed_by_replicas: AtomicBool,
     outcome: OnceLock<LoadOutcome>,
     ended: Notify,
 }
@@ -165,22 +169,21 @@ impl Flights {
         }
     }
 
-    /// Waits for flights to end, for at most the time that a load may take.
+    /// Waits for flights to end, for at most the time that a load and its replicas may take.
     pub(in crate::engine) async fn wait_for(&self, flights: SmallVec<[Joined; 1]>) -> SmallVec<[LoadResult; 1]> {
         let loads = &self.inner.node.telemetry.loads;
         loads.waiting.fetch_add(1, Relaxed);
         let _waiting = Waiting(loads);
-        let limit = self.inner.node.cache.load_timeout();
-        let deadline = tokio::time::Instant::now() + limit;
+        let deadline = tokio::time::Instant::now() + self.inner.node.cache.load_timeout();
         let most_bytes = self.inner.node.settings.maxmemory.load(Relaxed) / SHARE_OF_REQUEST;
         let (mut landed, mut bytes) = (SmallVec::with_capacity(flights.len()), 0);
         for joined in flights {
             let outcome = if most_bytes > 0 && bytes > most_bytes {
                 LoadOutcome::Failed(Arc::new(LoadError::RequestTooLarge { limit: most_bytes as usize }))
             } else {
-                match tokio::time::timeout_at(deadline, joined.flight.ended()).await {
+                match self.inner.outcome_by(&joined.flight, deadline).await {
                     Ok(outcome) => joined.usable(outcome),
-                    Err(_) => LoadOutcome::Failed(Arc::new(LoadError::Timeout { limit })),
+                    Err(error) => LoadOutcome::Failed(Arc::new(error)),
                 }
             };
             bytes += outcome.bytes() as u64;
@@ -293,6 +296,25 @@ impl Inner {
         if let Some(origin) = &self.node.cache.origin {
             origin.count_usage(key, |usage| &usage.misses, 1);
         }
+    }
+
+    /// The longest wait of a loaded value for replicas. As for a write, it is longer than the cluster
+    /// needs to declare a silent replica down.
+    fn replica_timeout(&self) -> Duration {
+        let node_timeout = self.node.member().map_or(Duration::ZERO, |member| member.settings.node_timeout);
+        ACK_TIMEOUT.max(2 * node_timeout).max(self.node.cache.load_timeout())
+    }
+
+    /// Waits for the end of a flight. The origin must have answered by `deadline`.
+    async fn outcome_by(&self, flight: &Flight, deadline: tokio::time::Instant) -> Result<LoadOutcome, LoadError> {
+        if let Ok(outcome) = tokio::time::timeout_at(deadline, flight.ended()).await {
+            return Ok(outcome);
+        }
+        if !flight.is_delayed_by_replicas.load(Relaxed) {
+            return Err(LoadError::Timeout { limit: self.node.cache.load_timeout() });
+        }
+        let limit = self.replica_timeout();
+        tokio::time::timeout_at(deadline + limit, flight.ended()).await.map_err(|_| LoadError::ReplicaTimeout { limit })
     }
 
     /// Begins a load. `None` if there is a value that the load must not replace, such as a pending

@@ -1,6 +1,7 @@
 //! The rounds of a flight: each queries the origin, and stores the value if the fences accept it.
 //! [`super`] has the invariants.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,6 +9,7 @@ use std::time::Instant;
 
 use forebay_origin::{GroupId, KeyKind, LoadError, Loaded, Rules, Value, WriteStrategy};
 use forebay_store::{Fence, FillOutcome, Key, Keyspace, Presence, UnixMillis};
+use futures_util::FutureExt;
 
 use super::admission::Candidate;
 use super::{CLOSED, Flight, Inner, LoadReason, LoadStart};
@@ -104,7 +106,7 @@ impl Inner {
             Ok(loaded) => {
                 let replicated = std::mem::take(&mut round.start.replicated);
                 let replicated = self.remove_old(&self.node.key_in_db0(&flight.key), round.group, replicated);
-                self.is_gone_on_replicas(&replicated).await.map(|is_gone| (loaded, is_gone))
+                self.is_gone_on_replicas(flight, &replicated).await.map(|is_gone| (loaded, is_gone))
             }
             Err(error) => Err(error),
         };
@@ -228,12 +230,16 @@ impl Inner {
     ///
     /// # Errors
     /// When a replica does not answer in time, and the cluster still counts it as in sync.
-    async fn is_gone_on_replicas(&self, replicated: &Recorded) -> Result<bool, LoadError> {
+    async fn is_gone_on_replicas(&self, flight: &Flight, replicated: &Recorded) -> Result<bool, LoadError> {
         let waits = !replicated.is_empty() && self.node.guards.has(Guard::Replicas);
         let Some(member) = self.node.member().filter(|_| waits) else { return Ok(true) };
-        let limit = self.node.cache.load_timeout();
-        let gone = tokio::time::timeout(limit, member.replication.held_by_all(replicated)).await;
-        gone.map_err(|_| LoadError::Timeout { limit })
+        let mut held = pin!(member.replication.held_by_all(replicated));
+        if let Some(is_gone) = held.as_mut().now_or_never() {
+            return Ok(is_gone);
+        }
+        flight.is_delayed_by_replicas.store(true, Relaxed);
+        let limit = self.replica_timeout();
+        tokio::time::timeout(limit, held).await.map_err(|_| LoadError::ReplicaTimeout { limit })
     }
 
     /// Remembers which load the key's entry came from. Called if no fence has rejected the loaded
