@@ -14,6 +14,9 @@ use crate::command::session::Replies;
 use crate::core::identity::REDIS_VERSION;
 use crate::redis::users::user::DEFAULT;
 
+/// Flags of PING and ECHO, which change nothing.
+const ONLY_REPLIES: Flags = Flags::FAST.union(Flags::IN_SCRIPTS).union(Flags::CONTINUES_BATCH);
+
 /// Flags of commands that may always run, even before the connection has authenticated, and while
 /// data is loading.
 const ALWAYS: Flags = Flags::NOSCRIPT
@@ -37,7 +40,7 @@ pub(super) const TABLE: &[Spec] = &[
             "Authenticates the connection.",
             "[username] password",
         ),
-    Spec::new("echo", 2, Flags::IN_SCRIPTS.union(Flags::LOADING).union(Flags::STALE).union(Flags::FAST), Categories::CONNECTION)
+    Spec::new("echo", 2, ONLY_REPLIES.union(Flags::LOADING).union(Flags::STALE), Categories::CONNECTION)
         .on_node(echo)
         .docs("connection", "1.0.0", "O(1)", "Returns its argument.", "message"),
     Spec::new("hello", -1, ALWAYS.union(Flags::SPLITS_TRANSACTION), Categories::CONNECTION)
@@ -51,7 +54,7 @@ pub(super) const TABLE: &[Spec] = &[
             "Selects the protocol version, and returns facts about the server.",
             "[protover [AUTH username password] [SETNAME clientname]]",
         ),
-    Spec::new("ping", -1, Flags::FAST.union(Flags::IN_SCRIPTS).union(Flags::WHILE_SUBSCRIBED), Categories::CONNECTION)
+    Spec::new("ping", -1, ONLY_REPLIES.union(Flags::WHILE_SUBSCRIBED), Categories::CONNECTION)
         .on_node(ping)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .docs("connection", "1.0.0", "O(1)", "Returns PONG, or its argument.", "[message]"),

@@ -174,9 +174,10 @@ impl<'b> Batch<'_, 'b> {
         self.prefetch_keys(&self.keys.iter().copied().filter(is_own).collect::<Keys<'_>>());
     }
 
+    /// Skips a pipeline for one key, such as a queue, because only its first request waits for memory.
     #[inline]
     fn prefetch_keys(&self, keys: &[Key<'_>]) {
-        if keys.len() > 1 {
+        if keys.iter().skip(1).any(|key| key.hash() != keys[0].hash()) {
             self.engine.node.store.prefetch(keys);
             if self.categories.intersects(Categories::LIST.union(Categories::SET).union(Categories::SORTEDSET)) {
                 self.engine.node.store.prefetch_collections(keys);
