@@ -25,6 +25,7 @@ use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
 use crate::command::server::monitor;
 use crate::command::session::{EntryPort, Session};
+use crate::redis::tracking;
 use crate::redis::waiting::WaitingRequest;
 
 /// Begins as Redis' reply does.
@@ -281,6 +282,9 @@ impl Engine {
     ) {
         if let Some(writer) = by.filter(|_| command.spec.flags.contains(Flags::WRITE)) {
             session.wrote_at(writer);
+            if command.is_flush() && !failed {
+                tracking::flushed(&self.node.tracking);
+            }
         }
         session.end_caching();
         if command.spec.code.is_some() && !session.caller.is_internal {

@@ -6,7 +6,7 @@ use std::thread;
 
 use forebay_redis_tests::cluster::node::{PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
-use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::connection::{Connection, Protocol};
 use forebay_redis_tests::http;
 use forebay_redis_tests::load::{Load, LoadOptions};
 use forebay_redis_tests::reply::Reply;
@@ -44,6 +44,35 @@ fn any_keys_can_be_used_together_at_each_node() {
         }
         assert!(client.command("CLUSTER SLOTS").is_error("ERR This instance has cluster support disabled"));
         assert_eq!(node.info("cluster", "cluster_enabled").as_deref(), Some("0"));
+    }
+}
+
+#[test]
+fn a_flush_shares_the_call_of_its_pipeline_and_informs_tracking_clients() {
+    const ROUNDS: usize = 100;
+    let mut cluster = Cluster::start(ClusterOptions::with("--placement together"));
+    cluster.add_frontend(&[0]);
+    let calls = || -> usize {
+        let page = cluster.frontends[0].page("/metrics");
+        let samples = page.lines().filter(|line| line.starts_with("forebay_peer_calls_total"));
+        samples.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum()
+    };
+    let lines = ["SET a 1", "GET a", "FLUSHDB", "GET a", "SET b 1", "FLUSHDB LATER", "DEL b"];
+    let expected = ["+OK", r#""1""#, "+OK", "nil", "+OK", "-ERR syntax error", ":1"];
+    let requests = lines.map(|line| line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+    let (mut client, before) = (cluster.frontends[0].connect(), calls());
+    for _ in 0..ROUNDS {
+        assert_eq!(client.pipeline(&requests[..3]).expect("replies")[2], Reply::ok());
+    }
+    assert!(calls() - before < 2 * ROUNDS, "{} calls", calls() - before);
+
+    for process in cluster.nodes.iter().chain(&cluster.frontends) {
+        let mut tracking = process.connect();
+        tracking.speak(Protocol::Resp3);
+        assert_eq!(tracking.command("CLIENT TRACKING ON"), Reply::ok());
+        let replies = process.connect().pipeline(&requests).expect("replies");
+        assert_eq!(replies.iter().map(Reply::to_string).collect::<Vec<_>>(), expected, "at {process}");
+        assert_eq!(tracking.read_raw().expect("a push"), b">2\r\n$10\r\ninvalidate\r\n_\r\n", "at {process}");
     }
 }
 

@@ -60,6 +60,12 @@ impl Command {
         self.spec.everywhere.is_some() && uses_keys && !self.is_internal()
     }
 
+    /// True for FLUSHDB and FLUSHALL.
+    #[inline]
+    pub fn is_flush(&self) -> bool {
+        self.covers_all_slots() && self.spec.flags.contains(Flags::WRITE)
+    }
+
     /// True if a second run does no harm: for reads, and for most commands that nodes send each
     /// other.
     pub fn can_repeat(&self) -> bool {

@@ -14,13 +14,14 @@
 //! 6. A transaction is sent only if no read has left for a replica. Later reads go to the owners.
 //! 7. With `together`, slots have several owners during a move or after a failover. A request for a
 //!    second owner waits for its turn, and for the suspensions of the client's writes here.
+//! 8. A flush is sent only if all requests under way are in one bundle, for the owner of all slots.
 
 mod transactions;
 
 use std::sync::Arc;
 
 use arc_swap::Guard;
-use forebay_cluster::NodeNumber;
+use forebay_cluster::{NodeNumber, TopologyNode};
 use forebay_resp::{Protocol, Reply};
 use forebay_store::Key;
 use smallvec::SmallVec;
@@ -33,8 +34,8 @@ use crate::command::session::Session;
 use crate::command::session::ahead::{Ahead, RequestState};
 use crate::core::member::reads::{ReadRoutes, RemoteReads};
 use crate::engine::local::gates;
-use crate::engine::remote::forward;
 use crate::engine::remote::forward::{PackedRequests, Target};
+use crate::engine::remote::{everywhere, forward};
 use crate::engine::{FirstRun, Request, Step, Wait};
 
 /// Slots share this many lanes. A read that shares the lane of an unrelated write is only forwarded
@@ -110,7 +111,8 @@ impl<'b> Batch<'_, 'b> {
         plan.ahead.order.reserve(self.requests.len() - first);
         plan.ahead.read.set_protocol(protocol);
         while let Some(at) = Some(first + plan.ahead.order.len()).filter(|at| *at < self.requests.len()) {
-            let Some(state) = plan.place(at, session).or_else(|| plan.place_transaction(at, session)) else { break };
+            let state = plan.place(at, session).or_else(|| plan.place_transaction(at, session));
+            let Some(state) = state.or_else(|| plan.place_flush(at, session)) else { break };
             plan.ahead.order.push_back(state);
         }
         let Plan { mut ahead, bundles, .. } = plan;
@@ -166,6 +168,18 @@ impl<'p> Plan<'p, '_, '_> {
         self.bundles[bundle].1.add_args(command, args);
         batch.engine.remember_elsewhere(session, command, keys, Some(&target.node.peer_address));
         Some(RequestState::Sent(bundle))
+    }
+
+    /// Adds a flush to the bundle for the owner of all slots, which saves its own round trip. That
+    /// owner's part is the whole command ([`everywhere`]).
+    fn place_flush(&mut self, at: usize, session: &Session) -> Option<RequestState> {
+        let (batch, [(target, requests)]) = (self.batch, &mut self.bundles[..]) else { return None };
+        let command = batch.command(at).filter(|command| command.is_flush() && !session.caller.is_relayed)?;
+        let is_target = |owner: &TopologyNode| owner.number == target.node.number && everywhere::may_own(owner);
+        (!target.has_replicas && batch.topology.are_all_owners(is_target) && batch.may_run(at, session)).then(|| {
+            requests.add_args(command, batch.requests[at].args);
+            RequestState::Sent(0)
+        })
     }
 
     /// False if the next request could overtake an earlier one at another owner.

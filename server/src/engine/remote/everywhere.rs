@@ -54,7 +54,7 @@ impl Engine {
         retries: &mut RetryBudget,
     ) -> Result<(), CommandError> {
         let writes = self.resolved(args).spec.flags.contains(Flags::WRITE);
-        let (is_flush, mut is_begun) = (writes && self.resolved(args).covers_all_slots(), false);
+        let (is_flush, mut is_begun) = (self.resolved(args).is_flush(), false);
         // The nodes' own commands concern loaded entries and epochs, and lost slots have neither.
         let skips_lost = self.resolved(args).is_internal();
         let error = |error, is_begun| if is_begun { unsure::after_a_part(error, unsure::SOME_NODES) } else { error };
