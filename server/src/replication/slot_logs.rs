@@ -13,13 +13,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::slot_log::SlotLog;
-use crate::base::per_slot::PerSlot;
+use crate::base::slot_array::SlotArray;
 
 #[derive(Default)]
 pub(super) struct SlotLogs {
-    logs: PerSlot<Mutex<SlotLog>>,
+    logs: SlotArray<Mutex<SlotLog>>,
     /// For each slot, a number of replicas that are known to hold all its changes.
-    holders: PerSlot<AtomicU8>,
+    holders: SlotArray<AtomicU8>,
 }
 
 /// The lock of one slot's state.

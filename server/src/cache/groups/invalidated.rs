@@ -20,7 +20,7 @@ use arc_swap::ArcSwap;
 use forebay_store::{Key, Keyspace};
 use parking_lot::Mutex;
 
-use crate::base::per_slot::PerSlot;
+use crate::base::slot_array::SlotArray;
 
 /// The limit on the remembered names of written keys, in bytes. A search takes seconds at most, so
 /// only clients that write hundreds of thousands of keys in this time reach the limit. Further keys
@@ -35,7 +35,7 @@ pub(crate) struct InvalidatedGroups {
     generations: Mutex<Option<HashMap<String, u16>>>,
     times: ArcSwap<Times>,
     /// For each slot, the number of the last invalidation for which it was searched.
-    searched: PerSlot<AtomicU64>,
+    searched: SlotArray<AtomicU64>,
     written: Mutex<Written>,
     /// The number of [`GroupsChange`]s under way.
     changes: AtomicUsize,

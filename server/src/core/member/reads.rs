@@ -11,7 +11,7 @@ use forebay_store::Key;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::base::per_slot::PerSlot;
+use crate::base::slot_array::SlotArray;
 
 /// The uses of longer keys are not reported, so that a report stays small.
 const LONGEST_REPORTED_KEY: usize = 1024;
@@ -22,7 +22,7 @@ pub struct RemoteReads {
     routes: ArcSwap<ReadRoutes>,
     /// For each slot, the forwarded reads since the last report. Threads may lose each other's
     /// counts.
-    forwarded: PerSlot<AtomicU16>,
+    forwarded: SlotArray<AtomicU16>,
     uses: Mutex<Uses>,
     /// The uses that the next report still has room for.
     room: AtomicUsize,

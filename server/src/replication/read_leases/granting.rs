@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::{MAX_LEASE, PendingRevocations, ReadLease};
 use crate::base::guards::Guard;
-use crate::base::per_slot::PerSlot;
+use crate::base::slot_array::SlotArray;
 use crate::replication::effect::{LeaseTerms, Record};
 use crate::replication::slot_log::SlotLog;
 use crate::replication::{Host, Replication};
@@ -24,7 +24,7 @@ pub(in crate::replication) struct GrantedLeases {
     count: AtomicUsize,
     /// For each slot, true if it may have revocations that are not over. A read of the slot locks
     /// its log only then.
-    is_pending: PerSlot<AtomicBool>,
+    is_pending: SlotArray<AtomicBool>,
     /// The slots of [`Replication::announce_change`] that have not been suspended since.
     announced: Mutex<Option<SlotSet>>,
     /// Held while such slots are taken and suspended, so that no other thread misses them.

@@ -4,15 +4,15 @@ use std::ops::Deref;
 
 use forebay_cluster::SLOT_COUNT;
 
-pub struct PerSlot<T>(Box<[T]>);
+pub struct SlotArray<T>(Box<[T]>);
 
-impl<T: Default> Default for PerSlot<T> {
+impl<T: Default> Default for SlotArray<T> {
     fn default() -> Self {
-        PerSlot((0..SLOT_COUNT).map(|_| T::default()).collect())
+        SlotArray((0..SLOT_COUNT).map(|_| T::default()).collect())
     }
 }
 
-impl<T> Deref for PerSlot<T> {
+impl<T> Deref for SlotArray<T> {
     type Target = [T];
 
     #[inline]
