@@ -52,6 +52,7 @@ use dashmap::mapref::entry::Entry;
 use forebay_origin::{GroupId, LoadError, Origin};
 use forebay_platform::RandomState;
 use forebay_store::{Fence, Key, Presence, UnixMillis};
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -102,8 +103,9 @@ pub(in crate::engine) struct Flight {
     round: AtomicU32,
     /// True if a request has waited for the flight.
     is_awaited: AtomicBool,
-    /// True if a loaded value has had to wait for replicas. The load timeout does not limit that wait.
-    is_delayed_by_replicas: AtomicBool,
+    /// The time that loaded values have waited for replicas, which does not count against the load
+    /// timeout. A wait that is under way counts with its whole limit.
+    replica_time: Mutex<Duration>,
     outcome: OnceLock<LoadOutcome>,
     ended: Notify,
 }
@@ -174,16 +176,17 @@ impl Flights {
         let loads = &self.inner.node.telemetry.loads;
         loads.waiting.fetch_add(1, Relaxed);
         let _waiting = Waiting(loads);
-        let deadline = tokio::time::Instant::now() + self.inner.node.cache.load_timeout();
+        let limit = self.inner.node.cache.load_timeout();
+        let deadline = tokio::time::Instant::now() + limit;
         let most_bytes = self.inner.node.settings.maxmemory.load(Relaxed) / SHARE_OF_REQUEST;
         let (mut landed, mut bytes) = (SmallVec::with_capacity(flights.len()), 0);
         for joined in flights {
             let outcome = if most_bytes > 0 && bytes > most_bytes {
                 LoadOutcome::Failed(Arc::new(LoadError::RequestTooLarge { limit: most_bytes as usize }))
             } else {
-                match self.inner.outcome_by(&joined.flight, deadline).await {
-                    Ok(outcome) => joined.usable(outcome),
-                    Err(error) => LoadOutcome::Failed(Arc::new(error)),
+                match joined.flight.outcome_by(deadline).await {
+                    Some(outcome) => joined.usable(outcome),
+                    None => LoadOutcome::Failed(Arc::new(LoadError::Timeout { limit })),
                 }
             };
             bytes += outcome.bytes() as u64;
@@ -305,18 +308,6 @@ impl Inner {
         ACK_TIMEOUT.max(2 * node_timeout).max(self.node.cache.load_timeout())
     }
 
-    /// Waits for the end of a flight. The origin must have answered by `deadline`.
-    async fn outcome_by(&self, flight: &Flight, deadline: tokio::time::Instant) -> Result<LoadOutcome, LoadError> {
-        if let Ok(outcome) = tokio::time::timeout_at(deadline, flight.ended()).await {
-            return Ok(outcome);
-        }
-        if !flight.is_delayed_by_replicas.load(Relaxed) {
-            return Err(LoadError::Timeout { limit: self.node.cache.load_timeout() });
-        }
-        let limit = self.replica_timeout();
-        tokio::time::timeout_at(deadline + limit, flight.ended()).await.map_err(|_| LoadError::ReplicaTimeout { limit })
-    }
-
     /// Begins a load. `None` if there is a value that the load must not replace, such as a pending
     /// write-behind entry, which is put back into the store.
     fn begin_load(&self, key: &Key<'_>, reason: LoadReason, now: UnixMillis) -> Option<LoadStart> {
@@ -361,6 +352,17 @@ impl Inner {
 impl Flight {
     fn new(key: Bytes) -> Flight {
         Flight { key, ..Flight::default() }
+    }
+
+    /// Waits for the end. `None` after `deadline`, which each wait for replicas postpones.
+    async fn outcome_by(&self, deadline: tokio::time::Instant) -> Option<LoadOutcome> {
+        let mut postponed = deadline;
+        loop {
+            if let Ok(outcome) = tokio::time::timeout_at(postponed, self.ended()).await {
+                return Some(outcome);
+            }
+            postponed = Some(deadline + *self.replica_time.lock()).filter(|later| *later > postponed)?;
+        }
     }
 
     /// A flight that has ended without a result.

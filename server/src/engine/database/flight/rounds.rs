@@ -1,7 +1,6 @@
 //! The rounds of a flight: each queries the origin, and stores the value if the fences accept it.
 //! [`super`] has the invariants.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,7 +8,6 @@ use std::time::Instant;
 
 use forebay_origin::{GroupId, KeyKind, LoadError, Loaded, Rules, Value, WriteStrategy};
 use forebay_store::{Fence, FillOutcome, Key, Keyspace, Presence, UnixMillis};
-use futures_util::FutureExt;
 
 use super::admission::Candidate;
 use super::{CLOSED, Flight, Inner, LoadReason, LoadStart};
@@ -233,13 +231,11 @@ impl Inner {
     async fn is_gone_on_replicas(&self, flight: &Flight, replicated: &Recorded) -> Result<bool, LoadError> {
         let waits = !replicated.is_empty() && self.node.guards.has(Guard::Replicas);
         let Some(member) = self.node.member().filter(|_| waits) else { return Ok(true) };
-        let mut held = pin!(member.replication.held_by_all(replicated));
-        if let Some(is_gone) = held.as_mut().now_or_never() {
-            return Ok(is_gone);
-        }
-        flight.is_delayed_by_replicas.store(true, Relaxed);
-        let limit = self.replica_timeout();
-        tokio::time::timeout(limit, held).await.map_err(|_| LoadError::ReplicaTimeout { limit })
+        let (limit, began) = (self.replica_timeout(), tokio::time::Instant::now());
+        *flight.replica_time.lock() += limit;
+        let gone = tokio::time::timeout_at(began + limit, member.replication.held_by_all(replicated)).await;
+        *flight.replica_time.lock() -= limit.saturating_sub(began.elapsed());
+        gone.map_err(|_| LoadError::ReplicaTimeout { limit })
     }
 
     /// Remembers which load the key's entry came from. Called if no fence has rejected the loaded
