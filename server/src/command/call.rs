@@ -133,6 +133,8 @@ pub enum AsyncAction {
     KeyByKey(Merge),
     /// Let each node run the request on its own keys.
     Everywhere(Merge),
+    /// As [`Self::Everywhere`], for a flush that may have emptied some slots already.
+    RepeatFlush,
     /// Let each node and frontend run the request on its own clients.
     Processes,
     /// Ask the owner of a transaction's keys (`EXEC`), or of watched keys (`WATCH`).

@@ -337,6 +337,9 @@ impl Engine {
         clock: &mut Instant,
     ) -> Step {
         let error = match outcome {
+            ForwardOutcome::Again { .. } if command.is_flush() => {
+                return Step::Wait(Wait::AsyncAction(AsyncAction::RepeatFlush));
+            }
             ForwardOutcome::Again { epoch } => return Step::Wait(Wait::Unsettled { epoch }),
             ForwardOutcome::Uncertain => forward::uncertain(),
             ForwardOutcome::Refused(error) => error,

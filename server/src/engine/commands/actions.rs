@@ -23,6 +23,7 @@ impl Engine {
         let done = match action {
             AsyncAction::Split(merge) => Box::pin(self.split(session, args, reply, merge, retries)).await,
             AsyncAction::Everywhere(merge) => Box::pin(self.everywhere(session, args, reply, merge, retries)).await,
+            AsyncAction::RepeatFlush => Box::pin(self.repeat_flush(session, args, reply, retries)).await,
             AsyncAction::Sync(limit) => Box::pin(self.sync(session, limit, reply)).await,
             AsyncAction::SessionCheck => Box::pin(self.session_check(reply)).await,
             AsyncAction::ListQueries => Box::pin(self.list_queries(reply)).await,

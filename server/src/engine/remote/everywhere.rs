@@ -43,6 +43,18 @@ impl Engine {
         }
     }
 
+    /// Runs a flush again that was sent with its pipeline, and that its node has not finished.
+    pub(in crate::engine) async fn repeat_flush(
+        &self,
+        session: &mut Session,
+        args: Args<'_>,
+        reply: &mut Reply,
+        retries: &mut RetryBudget,
+    ) -> Result<(), CommandError> {
+        let done = self.run_on_all(session, args, reply, Merge::AllOk, retries).await;
+        done.map_err(|error| unsure::after_a_part(error, unsure::SOME_NODES))
+    }
+
     /// Asks all members. Starts over if a member could not be reached. Also starts over if a slot
     /// has moved meanwhile, so a write may run twice on a node.
     async fn run_on_all(
