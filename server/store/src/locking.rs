@@ -21,6 +21,10 @@ pub(crate) const MAX_SHARDS: usize = 256;
 /// A thread that waits for a lock calls [`LONG_WAIT`] at this interval.
 const WAIT_INTERVAL: Duration = Duration::from_millis(5);
 
+/// A thread tries a taken lock this often, for a few microseconds, before it waits. parking_lot yields
+/// the CPU much earlier, and another busy process then keeps it for several milliseconds.
+const SPINS: u32 = 200;
+
 static LONG_WAIT: OnceLock<fn()> = OnceLock::new();
 
 thread_local! {
@@ -145,6 +149,12 @@ impl ShardCell {
     #[cold]
     fn acquire_after_others(&self) {
         self.published.conflicts.fetch_add(1, Relaxed);
+        for _ in 0..SPINS {
+            std::hint::spin_loop();
+            if !self.lock.is_locked() && self.lock.try_lock() {
+                return;
+            }
+        }
         while !self.lock.try_lock_for(WAIT_INTERVAL) {
             LONG_WAIT.get().inspect(|function| function());
         }
