@@ -29,6 +29,9 @@ const OVERLOAD_TIME: Duration = Duration::from_millis(5);
 /// request takes two. So rarely used connections, such as health checks, stay on their workers.
 const READS_BEFORE_PACKING: u8 = 64;
 
+/// This many received bytes count as one more read, so that a connection with pipelines moves sooner.
+const BYTES_AS_A_READ: usize = 16;
+
 /// The state that a node's workers, its connections and its governor share.
 pub struct Packing {
     workers: usize,
@@ -86,6 +89,13 @@ impl PackingState {
             packing.has_remote_clients.store(true, Relaxed);
         }
         PackingState { active: packing.workers as u32, reads: 0 }
+    }
+
+    #[inline]
+    pub fn count_bytes(&mut self, bytes: usize) {
+        if self.reads > 0 {
+            self.reads = self.reads.saturating_add(u8::try_from(bytes / BYTES_AS_A_READ).unwrap_or(u8::MAX));
+        }
     }
 
     /// The worker for the connection with this id, once after each change of the active workers.
@@ -147,6 +157,17 @@ mod tests {
         assert_eq!([(); 2].map(|()| placement.new_worker(&packing, 6)), [Some(3), None]);
         assert!(packing.activate(4));
         assert_eq!([(); 2].map(|()| placement.new_worker(&packing, 6)), [Some(1), None]);
+    }
+
+    #[test]
+    fn a_connection_is_packed_after_one_long_pipeline() {
+        let packing = Packing::new(4, false);
+        let mut placement = PackingState::new(&packing, false);
+        placement.count_bytes(1 << 20);
+        assert!(packing.activate(1));
+        assert_eq!(placement.new_worker(&packing, 6), None, "bytes before the packing do not count");
+        placement.count_bytes(1 << 20);
+        assert_eq!(placement.new_worker(&packing, 6), Some(3));
     }
 
     #[test]

@@ -12,8 +12,8 @@ const MIN_READ_RATE: f64 = 10_000.0;
 /// After this time with a lower rate, all workers are active again.
 const MAX_LULL: Duration = Duration::from_secs(1);
 
-/// From this many commands for each read, wake-ups are rare, and fewer workers would only lower the
-/// throughput.
+/// From this many commands for each read, wake-ups are rare. Fewer workers then help only if there
+/// are too few cores, because a worker that waits for a core delays its clients for milliseconds.
 const LONG_PIPELINE: f64 = 8.0;
 
 /// The share of its core that an active worker should use at most. Requests queue up above it.
@@ -170,7 +170,8 @@ impl Policy {
             self.backoff = if was_stable { MIN_BACKOFF } else { (2 * self.backoff).min(MAX_BACKOFF) };
             self.last_increase = Some(now);
         }
-        let would_gain = !load.has_long_pipelines && wanted < load.used_workers;
+        let lacks_cores = load.possible_workers() < load.used_workers;
+        let would_gain = (lacks_cores || !load.has_long_pipelines) && wanted < load.used_workers;
         let may_decrease = would_gain && self.last_increase.is_none_or(|at| now - at >= self.backoff);
         self.chosen = if may_decrease { wanted } else { wanted.max(active) };
         self.chosen
@@ -197,7 +198,9 @@ mod tests {
         assert_eq!(choose(load(1.2, 0.1)), 1, "other processes occupy the remaining cores");
         assert_eq!(choose(load(7.9, 0.0)), WORKERS, "the node itself occupies all cores");
         assert_eq!(choose(load(0.5, 7.0).map(|load| Load { used_workers: 1, ..load })), WORKERS, "one client");
-        assert_eq!(choose(load(0.5, 7.0).map(|load| Load { has_long_pipelines: true, ..load })), WORKERS, "pipelines");
+        let with_pipelines = |load: Load| Load { has_long_pipelines: true, ..load };
+        assert_eq!(choose(load(0.5, 7.0).map(with_pipelines)), WORKERS, "pipelines");
+        assert_eq!(choose(load(1.2, 0.1).map(with_pipelines)), 1, "pipelines without free cores");
     }
 
     #[test]

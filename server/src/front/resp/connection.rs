@@ -167,6 +167,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
             let bytes = match received? {
                 Received::Bytes(bytes) => {
                     self.engine.node().telemetry.workers.of(self.session.worker).read(bytes);
+                    self.placement.count_bytes(bytes);
                     bytes
                 }
                 Received::Pushes => {
