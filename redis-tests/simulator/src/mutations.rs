@@ -80,7 +80,7 @@ pub(crate) static MUTATIONS: [Mutation; 23] = [
     Mutation::new(Guard::Histories, &[Scene::DivergedLog], DIVERGED, |plan| {
         plan.appendfsync.is_some() && plan.copies > 2 && has(plan, &[Kill, PowerLoss, PowerLosses])
     }),
-    Mutation::new(Guard::Batches, &[Scene::LastBatch], &["the last batch"], |plan| {
+    Mutation::new(Guard::Batches, &[Scene::LastBatch], &["the last batch", "copies of slot"], |plan| {
         plan.copies > 2 && plan.min_acks == 1
     }),
 ];
