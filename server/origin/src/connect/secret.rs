@@ -7,6 +7,8 @@
 //! 2. After the database has refused all known versions, a login reads the secret again: first the
 //!    pending version, then the current one. Whenever the rotation ends, one of them is the new one.
 //! 3. The version that has worked last is kept, too, because a replica gets the new password later.
+//! 4. Reads pause after one that has brought nothing new. When its turn comes, a login reads only
+//!    if it has tried all known versions. So concurrent logins cause no pause.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -77,10 +79,18 @@ impl Secret {
         self.versions.lock().sort_by_key(|known| **known != *version);
     }
 
-    /// Concurrent callers share a read that has begun after their calls.
-    async fn read_again(self: Arc<Self>, host: Host) -> Result<(), String> {
+    fn untried(&self, tried: &[Arc<SecretVersion>]) -> Option<Arc<SecretVersion>> {
+        self.versions.lock().iter().find(|version| !tried.contains(version)).cloned()
+    }
+
+    /// Concurrent callers share a read that has begun after their calls. Returns false, without a
+    /// read, if another login has found a version to try meanwhile.
+    async fn read_again(self: Arc<Self>, host: Host, tried: Vec<Arc<SecretVersion>>) -> Result<bool, String> {
         let called = Instant::now();
         let mut reads = self.reads.lock().await;
+        if self.untried(&tried).is_some() {
+            return Ok(false);
+        }
         reads.futile.retain(|(_, at)| at.elapsed() < FUTILE_READ_PAUSE);
         if reads.began.is_none_or(|began| began < called) && reads.futile.iter().all(|(known, _)| *known != host) {
             reads.began = Some(Instant::now());
@@ -92,7 +102,7 @@ impl Secret {
             reads.error = outcome.err().map(|problem| format!("the secret {} cannot be read: {problem}", self.id));
             reads.error.iter().for_each(|error| tracing::warn!("{error}"));
         }
-        reads.error.clone().map_or(Ok(()), Err)
+        reads.error.clone().map_or(Ok(true), Err)
     }
 
     /// Returns true if a version is new. A policy may allow only the current version, so an error for
@@ -125,15 +135,32 @@ impl fmt::Debug for Secret {
 impl Candidates<'_> {
     /// The next version to try. `None` if the database has refused all of them.
     pub(super) async fn next(&mut self) -> Result<Option<Arc<SecretVersion>>, String> {
-        if self.untried().is_none() && !std::mem::replace(&mut self.has_read, true) {
+        while self.secret.untried(&self.tried).is_none() && !self.has_read {
             // A task of its own, so that the read outlasts the login's time limit.
-            let read = tokio::spawn(Arc::clone(self.secret).read_again(self.host.clone()));
-            read.await.map_err(|error| error.to_string())??;
+            let read = tokio::spawn(Arc::clone(self.secret).read_again(self.host.clone(), self.tried.clone()));
+            self.has_read = read.await.map_err(|error| error.to_string())??;
         }
-        Ok(self.untried().inspect(|version| self.tried.push(Arc::clone(version))))
+        Ok(self.secret.untried(&self.tried).inspect(|version| self.tried.push(Arc::clone(version))))
     }
+}
 
-    fn untried(&self) -> Option<Arc<SecretVersion>> {
-        self.secret.versions.lock().iter().find(|version| !self.tried.contains(version)).cloned()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_login_that_waits_for_a_read_uses_its_result_and_causes_no_pause() {
+        let secret = Secret::shared("shop/origin".into());
+        let host = Host { name: "database".into(), address: "database".into(), port: 5432 };
+        let mut candidates = secret.candidates(&host);
+        let running_read = secret.reads.lock().await;
+        let finish_read = async {
+            secret.versions.lock().push(Arc::new(SecretVersion { username: "app".into(), password: "new".into() }));
+            drop(running_read);
+        };
+        let (found, ()) = tokio::join!(biased; candidates.next(), finish_read);
+        assert_eq!(found.expect("no read").expect("a version").password, "new");
+        assert!(secret.reads.lock().await.futile.is_empty());
+        assert!(!candidates.has_read, "the login must still read the secret if this version is refused");
     }
 }
