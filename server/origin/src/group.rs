@@ -235,6 +235,8 @@ pub struct GroupConfig {
     pub key_types: Option<key_types::KeyTypes>,
     /// The feed that reports these changes; `None` means [`Feed::Wal`].
     pub feed: Option<Feed>,
+    /// For a query from the Postgres port: the role and the settings of its clients.
+    pub profile: Option<std::sync::Arc<crate::Profile>>,
     /// Which commits a read may miss.
     pub reads: Reads,
     /// The places of the settings in their file.
@@ -276,6 +278,7 @@ impl GroupConfig {
             qualified_load: None,
             key_types: None,
             feed: None,
+            profile: None,
             reads: Reads::Cached,
             places: Places::default(),
         }

@@ -15,9 +15,12 @@
 pub(crate) mod check;
 pub(crate) mod digest;
 pub(crate) mod effect;
+pub(crate) mod profile;
 pub(crate) mod text;
 mod tokens;
 mod types;
+
+use std::sync::Arc;
 
 use crate::group::invalidation::TableName;
 use crate::group::key_types::KeyTypes;
@@ -25,6 +28,7 @@ use crate::group::pattern::KeyPattern;
 use crate::group::{Feed, GroupConfig, Shape};
 use crate::sql::placeholder::Query;
 use digest::{KEY_PREFIX, QueryDigest};
+use profile::Profile;
 
 /// The beginning of the names of the learned queries' groups.
 pub(crate) const NAME_PREFIX: &str = "__forebay__:";
@@ -44,7 +48,7 @@ pub struct LearnedQuery {
     /// The name of its group. Each admission has another one, so that no rule of an earlier one applies.
     pub name: String,
     pub feed: Feed,
-    /// A result of [`text::QueryText::parse`].
+    /// A result of [`text::QueryText::parse`], or of [`Profile::definition_of`] for such a text.
     pub sql: String,
 }
 
@@ -55,13 +59,15 @@ impl LearnedQuery {
 
     /// `None` if the text is no query.
     pub fn into_group(self) -> Option<GroupConfig> {
-        let names = Vec::from_iter((1..=Query::parse(&self.sql).ok()?.highest()).map(|number| format!("p{number}")));
+        let (profile, sql) = Profile::split(&self.sql);
+        let names = Vec::from_iter((1..=Query::parse(sql).ok()?.highest()).map(|number| format!("p{number}")));
         let key = format!("{KEY_PREFIX}{}{{[{}]}}", QueryDigest::of(&self.sql), names.join(","));
         Some(GroupConfig {
             is_auto: true,
             feed: Some(self.feed),
             key_types: Some(KeyTypes::default()),
-            ..GroupConfig::new(self.name, KeyPattern::parse(&key).ok()?, self.sql, Shape::Rows)
+            profile: profile.map(Arc::new),
+            ..GroupConfig::new(self.name, KeyPattern::parse(&key).ok()?, sql, Shape::Rows)
         })
     }
 }

@@ -72,6 +72,7 @@ pub use group::{Feed, Group, GroupConfig, GroupId, MAX_GROUPS, Reads, Refresh, S
 pub use json_text::JsonText;
 pub use learned::digest::{KeyError, QueryDigest, QueryKey, is_handle, is_query_key, key_of};
 pub use learned::effect::SqlEffect;
+pub use learned::profile::Profile;
 pub use learned::text::{QueryText, TextError};
 pub use learned::{LearnedQuery, QueriesConfig, is_learned_name, split_result};
 pub use load::memory::UnsentReply;

@@ -1,0 +1,51 @@
+//! The facts of a client's connection on which the result of a query depends.
+//!
+//! A query from the Postgres port is learned together with its [`Profile`]. So connections with other
+//! roles, settings or result formats share no group and no entry.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::sql::quoting::literal;
+
+/// The role, the settings and the result formats with which a client runs a query.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Profile {
+    /// The client's `current_user`. Loads run as Forebay's login, so the feed checks this role's privileges.
+    pub role: String,
+    /// The settings that change results. In `search_path`, the role's name has replaced `$user`.
+    pub settings: BTreeMap<String, String>,
+    /// The format code of each column, or one for all. Empty for text.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub formats: Vec<i16>,
+}
+
+impl Profile {
+    /// A statement that applies the settings until the end of its transaction. It returns no row.
+    pub fn statement(&self) -> String {
+        // Some settings are costly to set: `timezone_abbreviations` reads a file.
+        let apply = |(name, value): (&String, &String)| {
+            let (name, value) = (literal(name), literal(value));
+            format!(
+                " OR CASE WHEN pg_catalog.current_setting({name}, true) OPERATOR(pg_catalog.=) {value} THEN false \
+                 ELSE pg_catalog.set_config({name}, {value}, true) IS NULL END"
+            )
+        };
+        format!("SELECT WHERE false{}", String::from_iter(self.settings.iter().map(apply)))
+    }
+
+    /// The *definition* of a query with this profile: one line of JSON, and then the SQL.
+    pub fn definition_of(&self, sql: &str) -> String {
+        format!("{}\n{sql}", serde_json::to_string(self).unwrap_or_default())
+    }
+
+    /// The profile and the SQL in a definition. A query of `FOREBAY.QUERY` is defined by its SQL alone.
+    pub fn split(definition: &str) -> (Option<Profile>, &str) {
+        let parts = definition.split_once('\n').filter(|_| definition.starts_with('{'));
+        match parts.and_then(|(profile, sql)| Some((serde_json::from_str(profile).ok()?, sql))) {
+            Some((profile, sql)) => (Some(profile), sql),
+            None => (None, definition),
+        }
+    }
+}
