@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_advisor::Warnings;
-use forebay_origin::is_query_key;
+use forebay_origin::{Feed, Group, Reads, is_query_key};
 use forebay_origin::{Groups, KeyKind, Origin};
 use forebay_store::{Key, Keyspace, OwnedEntry};
 use forebay_tasks::Tasks;
@@ -83,10 +83,16 @@ impl Cache {
         self.origin.as_ref().is_some_and(|origin| origin.writes())
     }
 
-    /// True if some group has `reads = "current"`.
+    /// True if some group has `reads = "current"`, or this node bypasses its entries.
     #[inline]
     pub fn has_current_reads(&self) -> bool {
-        self.origin.as_ref().is_some_and(|origin| origin.has_current_reads())
+        self.origin.as_ref().is_some_and(|origin| origin.has_current_reads() || self.freshness.bypass.is_on())
+    }
+
+    /// True if a read must not rely on an entry of this group without further ado.
+    pub fn needs_current_reads(&self, group: &Group) -> bool {
+        let has_barriers = || matches!(group.change_feed(), Some(Feed::Wal | Feed::Notify)) && !group.is_learned();
+        group.reads == Reads::Current || self.freshness.bypass.is_on() && has_barriers()
     }
 
     /// True if changes can name parts of some group.
@@ -129,6 +135,7 @@ impl CacheDriver {
         tasks.keep("tables", self, |driver| async move { groups::tables::follow(&driver).await });
         tasks.keep("key-types", &self.cache, groups::key_types::find);
         tasks.keep("horizon", &self.cache, freshness::watermark::watch);
+        tasks.keep("bypass", &self.cache, freshness::bypass::end_when_caught_up);
         tasks.keep("origin-settings", &self.cache, feed::server::watch_settings);
         tasks.keep("freshness-audit", &self.cache, freshness::audit::sample);
         tasks.keep("query-reports", &self.cache, queries::report::send);

@@ -213,4 +213,10 @@ impl Core {
     pub fn http_worker(&self) -> usize {
         self.identity.worker_threads
     }
+
+    /// The same for a thread of the Postgres port.
+    #[inline]
+    pub fn postgres_worker(&self, thread: usize) -> usize {
+        self.http_worker() + 1 + thread
+    }
 }

@@ -98,6 +98,11 @@ impl FeedView {
         self.barriers.wait().await
     }
 
+    /// The [position](forebay_origin::Snapshot::position) up to which barriers have covered the commits.
+    pub fn position(&self) -> u64 {
+        self.barriers.position()
+    }
+
     /// Shows in the status that the feed has stopped for this reason.
     pub fn fail(&self, reason: &str) {
         self.health.update(|status| status.fail(reason.to_owned()));

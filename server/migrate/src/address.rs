@@ -16,22 +16,23 @@ use crate::command_line::{LocalTls, ServerOptions};
 const DEFAULT_PORT: u16 = 6379;
 
 const FORM: &str = "write redis://HOST:PORT or rediss://USER:PASSWORD@HOST:PORT, with %2F for a slash in the password, \
-                    and with no database but 0, because all databases are copied";
+                    and with no database but 0";
 
 #[derive(Clone)]
-pub(super) struct ServerAddress {
-    pub(super) host: String,
-    pub(super) port: u16,
+pub struct ServerAddress {
+    pub host: String,
+    pub port: u16,
     /// The arguments of AUTH. Empty without a password.
-    pub(super) credentials: Vec<Vec<u8>>,
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub credentials: Vec<Vec<u8>>,
+    pub tls: Option<Arc<ClientConfig>>,
     /// The name that the server's certificate must have.
     pub(super) certified_name: String,
 }
 
 impl ServerAddress {
-    /// An error never shows the URL, because it may have a password.
-    pub(super) fn parse(options: &ServerOptions) -> Outcome<ServerAddress> {
+    /// # Errors
+    /// If the URL or a file is invalid. An error never shows the URL, because it may have a password.
+    pub fn parse(options: &ServerOptions) -> Outcome<ServerAddress> {
         let invalid = || refused("the URL of a server is not valid", FORM);
         let (scheme, rest) = options.url.split_once("://").ok_or_else(invalid)?;
         let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));

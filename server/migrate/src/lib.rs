@@ -36,7 +36,7 @@ use std::sync::Arc;
 use forebay_rdb::RdbError;
 
 use crate::command_line::{ImportOptions, Migration};
-use address::ServerAddress;
+pub use address::ServerAddress;
 use progress::Progress;
 
 /// Why a command has ended early.

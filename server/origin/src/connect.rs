@@ -9,6 +9,7 @@
 //! | `password`, `authenticate` | finds the password, and proves it to the server |
 //! | `secret` | a login from AWS Secrets Manager, and its rotation |
 //! | `login` | starts a session, and finds out which kind of server has answered |
+//! | `upstream` | opens the sockets on which the Postgres port relays its clients' logins |
 //! | `relay` | hands a session over to sqlx, for the catalog and the feeds |
 
 mod authenticate;
@@ -22,6 +23,7 @@ mod relay;
 mod reported;
 mod secret;
 pub(crate) mod tls;
+mod upstream;
 mod url;
 mod wire;
 
@@ -29,6 +31,7 @@ pub use database::{Database, Purpose, classified};
 pub use login::Login;
 pub(crate) use login::LoginError;
 pub(crate) use reported::Reported;
+pub use upstream::{Hop, Upstream, UpstreamSocket};
 pub use url::{URL_FILE, without_password};
-pub use wire::Wire;
 pub(crate) use wire::texts;
+pub use wire::{Socket, Wire};

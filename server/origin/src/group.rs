@@ -20,11 +20,13 @@ pub(crate) mod text;
 pub(crate) mod usage;
 mod words;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::diagnostic::Diagnostic;
 use crate::group::invalidation::Invalidation;
 use crate::group::pattern::KeyPattern;
+use crate::learned::profile::Profile;
 
 /// Identifies one definition of a group within an [`crate::Origin`]. Ids are never used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -236,7 +238,7 @@ pub struct GroupConfig {
     /// The feed that reports these changes; `None` means [`Feed::Wal`].
     pub feed: Option<Feed>,
     /// For a query from the Postgres port: the role and the settings of its clients.
-    pub profile: Option<std::sync::Arc<crate::Profile>>,
+    pub profile: Option<Arc<Profile>>,
     /// Which commits a read may miss.
     pub reads: Reads,
     /// The places of the settings in their file.

@@ -1,4 +1,4 @@
-//! Learned queries: the groups behind `FOREBAY.QUERY`.
+//! Learned queries: the groups behind the Postgres port and `FOREBAY.QUERY`.
 //!
 //! A learned query is a group whose key has an array, and whose rules are derived. Unlike a
 //! *declared* group, it comes from a client's text. So it has a login of its own, and no list of
@@ -7,18 +7,20 @@
 //! | module | content |
 //! |---|---|
 //! | `text`, `tokens` | from a client's text to the group's query; pure |
-//! | `effect` | whether a text only reads; pure |
+//! | `effect` | whether a text only reads |
 //! | `types` | the types that a client can name |
 //! | `digest` | the names of a query and of its keys; pure |
-//! | `check` | the query by which an adapter compares its connection with Forebay's |
+//! | `session`, `profile` | the facts of a client's connection, and those that become a part of its queries |
+//! | `wire_result` | the value of a key of the Postgres port; pure |
 
-pub(crate) mod check;
 pub(crate) mod digest;
 pub(crate) mod effect;
 pub(crate) mod profile;
+pub(crate) mod session;
 pub(crate) mod text;
-mod tokens;
-mod types;
+pub(crate) mod tokens;
+pub(crate) mod types;
+pub(crate) mod wire_result;
 
 use std::sync::Arc;
 
@@ -33,13 +35,15 @@ use profile::Profile;
 /// The beginning of the names of the learned queries' groups.
 pub(crate) const NAME_PREFIX: &str = "__forebay__:";
 
-/// The settings of `--queries`.
+/// The settings of learned queries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueriesConfig {
     /// The primary's URL with the login for learned queries. `None` for the origin's own.
     pub url: Option<String>,
     /// The tables that no learned query may read.
     pub excluded: Vec<TableName>,
+    /// True with `--queries`. Otherwise only the node's own Postgres port reaches the queries.
+    pub is_open: bool,
 }
 
 /// A query that the cluster has admitted.
@@ -76,6 +80,11 @@ impl GroupConfig {
     pub fn is_learned(&self) -> bool {
         is_learned_name(&self.name)
     }
+
+    /// The [`LearnedQuery::sql`] of a learned query's group.
+    pub fn definition(&self) -> std::borrow::Cow<'_, str> {
+        self.profile.as_ref().map_or(self.load.as_str().into(), |profile| profile.definition_of(&self.load).into())
+    }
 }
 
 /// True for the name of a learned query's group.
@@ -83,7 +92,7 @@ pub fn is_learned_name(group: &str) -> bool {
     group.starts_with(NAME_PREFIX)
 }
 
-/// The value of a key: one JSON array with the columns and the rows. Only its comma has a line end.
+/// The value of a key of `FOREBAY.QUERY`: one JSON array with the columns and the rows. Only its comma has a line end.
 pub(crate) fn join_result(columns: &str, rows: &[u8]) -> Vec<u8> {
     [b"[", columns.as_bytes(), b",\n", rows, b"]"].concat()
 }

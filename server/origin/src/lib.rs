@@ -10,7 +10,7 @@
 //! | `origin` | the entry point for loads, writes and changes of groups |
 //! | `config` | the configuration of an origin, reading TOML files, and the errors in them |
 //! | `group` | groups, their file, and finding the group of a key |
-//! | `learned` | the groups behind `FOREBAY.QUERY` |
+//! | `learned` | the groups behind the Postgres port and `FOREBAY.QUERY` |
 //! | `load` | loads, their batches and their limits |
 //! | `write` | writes to the primary |
 //! | `rule` | applies the rules of `invalidated_by` to rows and keys |
@@ -56,7 +56,7 @@ pub use config::lines::{Lines, Span};
 pub use config::script::{script_of, without_repeated_fixes};
 pub use config::text_file::{TextFileError, read_text_file};
 pub use config::{OriginConfig, ReplicaIdentity};
-pub use connect::URL_FILE;
+pub use connect::{Hop, Socket, URL_FILE, Upstream, UpstreamSocket};
 pub use endpoint::ServerId;
 pub use group::diagnostics::conflicts_among;
 pub use group::dispatch::GroupMatch;
@@ -71,16 +71,21 @@ pub use group::usage::{GroupUsage, UsageCounts};
 pub use group::{Feed, Group, GroupConfig, GroupId, MAX_GROUPS, Reads, Refresh, Shape, WriteStrategy};
 pub use json_text::JsonText;
 pub use learned::digest::{KeyError, QueryDigest, QueryKey, is_handle, is_query_key, key_of};
-pub use learned::effect::SqlEffect;
+pub use learned::effect::{Hazards, is_select};
 pub use learned::profile::Profile;
-pub use learned::text::{QueryText, TextError};
+pub use learned::session::SessionFacts;
+pub use learned::text::{MAX_TEXT, QueryText, TextError};
+pub use learned::tokens::{Token, TokenError, TokenKind, tokens};
+pub use learned::types::{element_type, is_common_type};
+pub use learned::wire_result::WireResult;
 pub use learned::{LearnedQuery, QueriesConfig, is_learned_name, split_result};
 pub use load::memory::UnsentReply;
 pub use load::preload::MAX_PRELOADED;
 pub use load::request::Recipient;
 pub use load::{LoadError, Loaded, TargetId, Value};
 pub use logging::text::shown_key;
-pub use origin::{AuditConnection, CacheOnlyGroup, GroupsWatch, Origin};
+pub use origin::{AuditConnection, CacheOnlyGroup, DatabaseFacts, GroupsWatch, Origin};
+pub use postgres::is_relative_time;
 pub use rule::Lookup;
 pub use rule::keying::{Derived, DerivedGroups, Keying, group_index, group_index_of, is_plain_part, is_wide_part};
 pub use sasl::SaslMechanism;

@@ -10,6 +10,7 @@ mod queries;
 pub use audit_connection::AuditConnection;
 pub use cache_only::CacheOnlyGroup;
 pub use parsed_config::ParsedConfig;
+pub use queries::DatabaseFacts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! A connection to Postgres or SQLite, and its errors.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,8 +10,10 @@ use crate::connect::{Database, LoginError, Purpose};
 use crate::endpoint::Reached;
 use crate::group::Shape;
 use crate::group::pattern::{Captures, KeyPattern};
+use crate::learned::profile::Profile;
 use crate::load::results::{Oversize, Results};
 use crate::model::{self, ModelSession};
+use crate::postgres::Statement;
 use crate::postgres::{LargeScan, PostgresConnector, PostgresPlan, PostgresSession};
 use crate::sql::placeholder::Query;
 use crate::sqlite::{self, SqlitePlan, SqliteSession};
@@ -51,6 +54,8 @@ pub(crate) struct LoadQuery {
     pub(crate) key: KeyPattern,
     /// True if a value also describes the columns, as that of a learned query does.
     pub(crate) has_columns: bool,
+    /// For a query of the Postgres port, whose values are the rows as Postgres sends them.
+    pub(crate) profile: Option<Arc<Profile>>,
 }
 
 /// A query for many keys. Its parameters are arrays of captures. Its rows have a column for each
@@ -291,6 +296,19 @@ impl OriginSession {
             OriginSession::Postgres(session) => session.is_demoted().await,
             OriginSession::Sqlite(_) | OriginSession::Model(_) => Ok(false),
         }
+    }
+
+    /// Lets each exchange begin with these settings, until the next call.
+    pub(crate) fn use_settings(&mut self, settings: Option<&Arc<Statement>>) {
+        if let OriginSession::Postgres(session) = self {
+            session.settings_of_profile = settings.cloned();
+        }
+    }
+
+    /// The last row of one of Forebay's own queries of the catalog.
+    pub(crate) async fn own_row(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
+        let OriginSession::Postgres(session) = self else { return Err(SessionError::unfit("this needs Postgres", "")) };
+        Ok(session.own_rows(sql, &[]).await?.pop().unwrap_or_default())
     }
 
     /// The last row of a query to Postgres.

@@ -83,6 +83,12 @@ impl Snapshot {
         Snapshot { xmax: self.xmin, in_progress: Box::default(), ..self }
     }
 
+    /// The number of transactions that had ended. Snapshots of one primary only ever gain
+    /// transactions. So a snapshot sees all that another one sees if its position is at least as high.
+    pub fn position(&self) -> u64 {
+        self.xmax.0.saturating_sub(self.in_progress.len() as u64)
+    }
+
     /// This snapshot with the transaction `xid` visible as well. If the transaction took this
     /// snapshot and then wrote a value, that value can be stored with the result, like a loaded
     /// one. If `xid` is far beyond the newest transaction of the snapshot, it stays unseen.

@@ -15,6 +15,7 @@ mod origin_url;
 mod parameters;
 mod parse;
 mod port_offset;
+mod postgres_port;
 mod preset;
 mod reader;
 mod secret_arguments;
@@ -51,6 +52,7 @@ pub use bind::{Bind, BindAddress};
 pub use cluster::{ClusterConfig, ClusterRole, FrontendConfig};
 pub use command_line::command;
 pub use environment::unknown_variables;
+pub use postgres_port::PostgresPortConfig;
 pub use secret_arguments::mask_secrets;
 pub use task::{ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task};
 
@@ -73,6 +75,8 @@ pub struct Config {
     /// other tasks.
     pub node: String,
     pub listeners: ListenerConfig,
+    /// `None` if the Postgres port is off.
+    pub postgres: Option<PostgresPortConfig>,
     /// The value of `--port-offset`. All ports here include it.
     pub port_offset: u16,
     pub identity: IdentityConfig,
@@ -263,11 +267,14 @@ impl Config {
         let insecure = reader.value("insecure", parse::switch);
         let demands_tls = tls.as_ref().is_some_and(|tls| !tls.is_optional);
         refuse_open_listeners(reader, listeners.bind.main(), insecure || demands_login || demands_tls);
+        let postgres = PostgresPortConfig::read(reader, origin.as_ref(), insecure || demands_tls);
         let threads = reader.optional("threads", parse::at_least_one);
+        let threads = threads.or((reader.command_line.task == Task::Sidecar).then_some(1));
         Config {
             file,
             node,
             listeners,
+            postgres,
             port_offset: reader.port_offset(),
             appendonly: reader.appendonly(role.member().is_some()),
             identity,
@@ -410,7 +417,7 @@ fn refuse_flags_of_nodes(reader: &mut SettingsReader<'_>) {
 /// Refuses a `--bind` that other machines can connect to, unless there is a password or TLS, or
 /// `--insecure` is given.
 fn refuse_open_listeners(reader: &mut SettingsReader<'_>, bind: IpAddr, is_guarded: bool) {
-    if reader.command_line.task.is_command() || matches!(reader.command_line.task, Task::Migrate(_)) {
+    if reader.command_line.task.is_command() || matches!(reader.command_line.task, Task::Migrate(_) | Task::Sidecar) {
         return;
     }
     if !bind.is_loopback() && !is_guarded {

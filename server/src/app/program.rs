@@ -30,6 +30,7 @@ use super::start::app::{App, Ports};
 use super::start::error::StartError;
 use super::start::signals::Signals;
 use super::start::{data_lock, logging, process_list, required_feeds, summary, tables};
+use crate::app::start::sidecar;
 use crate::node::Node;
 
 /// Threads for loads and housekeeping. Requests have threads of their own.
@@ -70,6 +71,7 @@ fn run(invocation: &Invocation, runtime: &Runtime) -> Result<ExitCode, Box<dyn E
     let config = &invocation.config;
     match &invocation.task {
         Task::Node | Task::Frontend => Ok(runtime.block_on(serve(config, runtime.handle()))?),
+        Task::Sidecar => Ok(runtime.block_on(sidecar::run(config, runtime.handle()))?),
         Task::Check => {
             let findings = runtime.block_on(check::check(config));
             print(&findings)?;

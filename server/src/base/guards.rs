@@ -86,11 +86,19 @@ pub enum Guard {
     Histories,
     /// Changes that wait for a batch leave in time, even if no further change follows.
     Batches,
+    /// The Postgres port holds a commit until it has taken effect.
+    CommitWaits,
+    /// The nodes bypass their entries while the feed is behind a commit that has returned.
+    Bypass,
+    /// After the Postgres port has relayed a sign of a commit, a hit needs a barrier.
+    Signs,
+    /// A cached result from beyond the last barrier counts as such a sign.
+    Positions,
 }
 
 impl Guard {
     /// All guards.
-    pub const ALL: [Guard; 33] = [
+    pub const ALL: [Guard; 37] = [
         Guard::Drop,
         Guard::Changes,
         Guard::Floor,
@@ -124,6 +132,10 @@ impl Guard {
         Guard::CommitPoints,
         Guard::Histories,
         Guard::Batches,
+        Guard::CommitWaits,
+        Guard::Bypass,
+        Guard::Signs,
+        Guard::Positions,
     ];
 
     /// The guard's name in `DEBUG GUARD`.
@@ -162,6 +174,10 @@ impl Guard {
             Guard::CommitPoints => "commit-points",
             Guard::Histories => "histories",
             Guard::Batches => "batches",
+            Guard::CommitWaits => "commit-waits",
+            Guard::Bypass => "bypass",
+            Guard::Signs => "signs",
+            Guard::Positions => "positions",
         }
     }
 

@@ -13,8 +13,10 @@ pub mod top_keys;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 
 use dashmap::DashMap;
+use forebay_port::PortCounters;
 
 use super::certificate::CertificateExpiry;
 use commits::CommitLog;
@@ -40,7 +42,9 @@ pub struct Telemetry {
     pub top_keys: TopKeys,
     pub commits: CommitLog,
     /// The certificates that the process presents, by their audience: `clients` or `nodes`.
-    pub certificates: DashMap<&'static str, CertificateExpiry>,
+    pub certificates: Arc<DashMap<&'static str, CertificateExpiry>>,
+    /// Empty without a Postgres port.
+    pub postgres_port: OnceLock<Arc<PortCounters>>,
     /// Requests that frontends have forwarded. The console cannot ask frontends for their counters.
     pub from_frontends: AtomicU64,
     /// Allocated bytes at the start, before there was any data.
@@ -88,7 +92,8 @@ impl Telemetry {
             history: LoadHistory::default(),
             top_keys: TopKeys::default(),
             commits: CommitLog::default(),
-            certificates: DashMap::new(),
+            certificates: Arc::default(),
+            postgres_port: OnceLock::new(),
             from_frontends: AtomicU64::new(0),
             used_at_start: crate::base::memory::used(),
             program_size: crate::base::memory::unallocated(),

@@ -50,6 +50,7 @@
 //! [`recent`]: crate::cache::freshness::recent
 
 pub mod audit;
+pub mod bypass;
 mod changed;
 mod delays;
 mod emptied;
@@ -80,6 +81,7 @@ pub use changed::{ReportedChange, apply};
 #[derive(Default)]
 pub struct Freshness {
     pub recent: RecentChanges,
+    pub bypass: bypass::Bypass,
     pub parts: parts::index::PartIndex,
     pub(super) watermarks: watermark::marks::Watermarks,
     pub audits: audit::results::Audits,

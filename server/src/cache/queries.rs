@@ -1,4 +1,4 @@
-//! Learns the queries that clients send by `FOREBAY.QUERY`.
+//! Learns the queries that clients send to a Postgres port, or by `FOREBAY.QUERY`.
 //!
 //! 1. The owner of a key counts the requests for queries that it cannot answer ([`demand`]). A query is
 //!    worth caching if its keys repeat.
@@ -13,29 +13,25 @@
 
 pub mod agreed;
 mod demand;
+mod facts;
 pub(super) mod learner;
 mod registry;
 pub mod report;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use forebay_origin::{Groups, QueryDigest, Rules};
 use parking_lot::Mutex;
-use tracing::warn;
+use tokio::time::Interval;
 
 use super::Cache;
 pub use demand::{Bypass, Offer};
 
 pub const OFF: &str = "the node runs without --queries";
 
-/// The time for which a node hands out the same check to adapters.
-const CHECK_LIFETIME: Duration = Duration::from_secs(2);
-
-/// The query by which adapters check a connection, or the reason why none can pass.
-type Check = Result<Arc<str>, String>;
+const EAGER_PAUSE: Duration = Duration::from_millis(10);
 
 /// The learned queries' state at one node, besides their groups.
 #[derive(Default)]
@@ -43,12 +39,23 @@ pub struct LearnedQueries {
     demand: Mutex<demand::Demand>,
     /// `None` unless this node is the feed leader.
     registry: Mutex<Option<registry::QueryRegistry>>,
-    check: tokio::sync::Mutex<Option<(Instant, Check)>>,
+    facts: facts::LastFacts,
+    /// True after `DEBUG LEARN-AT-FIRST-SIGHT`: the node learns without a pause, and its ports wait for that.
+    pub is_eager: AtomicBool,
     /// True if the cluster has learned queries, and this node runs without `--queries`.
     are_lacking: AtomicBool,
 }
 
 impl LearnedQueries {
+    /// Waits for the next round of a task that learns.
+    async fn pause(&self, ticks: &mut Interval) {
+        if self.is_eager.load(Relaxed) {
+            tokio::time::sleep(EAGER_PAUSE).await;
+        } else {
+            ticks.tick().await;
+        }
+    }
+
     /// True if other nodes may answer queries that this node does not know.
     pub(super) fn are_lacking(&self) -> bool {
         self.are_lacking.load(Relaxed)
@@ -56,9 +63,15 @@ impl LearnedQueries {
 }
 
 impl Cache {
-    /// True with `--queries`.
+    /// True with `--queries` or `--postgres-port`.
     pub fn learns_queries(&self) -> bool {
         self.origin.as_ref().is_some_and(|origin| origin.config().queries.is_some())
+    }
+
+    /// True with `--queries`.
+    #[inline]
+    pub fn opens_queries(&self) -> bool {
+        self.origin.as_ref().and_then(|origin| origin.config().queries.as_ref()).is_some_and(|queries| queries.is_open)
     }
 
     /// True if this node answers the query that has this key.
@@ -71,7 +84,7 @@ impl Cache {
         groups.query_of(key).is_some_and(|rules| self.is_answered(rules))
     }
 
-    /// The adapters can do without the cache, so a feed that lags needs no entries with short lifetimes.
+    /// The clients can do without the cache, so a feed that lags needs no entries with short lifetimes.
     fn is_answered(&self, rules: &Rules) -> bool {
         rules.is_covered() && !rules.group.feed.is_some_and(|feed| self.freshness.watermarks.has_lapsed(feed))
     }
@@ -88,25 +101,6 @@ impl Cache {
             (None, None) => Bypass::once("it is no longer cached: send its text"),
             (None, Some(offer)) => self.queries.demand.lock().note(digest, key, offer, Instant::now()),
         }
-    }
-
-    /// The query by which an adapter checks its connection.
-    ///
-    /// # Errors
-    /// The reason why no connection can pass.
-    pub async fn session_check(&self) -> Result<Arc<str>, String> {
-        let origin = self.origin.as_ref().filter(|_| self.learns_queries()).ok_or(OFF)?;
-        let mut last = self.queries.check.lock().await;
-        if let Some((_, check)) = last.as_ref().filter(|(made, _)| made.elapsed() < CHECK_LIFETIME) {
-            return check.clone();
-        }
-        let check = origin.session_check().await.map(Arc::from).map_err(|error| error.to_string());
-        if let Err(reason) = &check
-            && last.as_ref().is_none_or(|(_, former)| *former != check)
-        {
-            warn!("all adapters bypass the cache: {reason}");
-        }
-        last.insert((Instant::now(), check)).1.clone()
     }
 
     /// Drops a learned query whose reverse query has delayed the feed.

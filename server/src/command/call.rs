@@ -92,6 +92,8 @@ pub enum Flow {
     Transcripts,
     /// Read the key of a query (`FOREBAY.QUERY`).
     Query,
+    /// The same for the Postgres port (`FOREBAY.PORT`).
+    PortRead,
     /// Do the task about scripts that the session has (`SCRIPT LOAD`, `FUNCTION LOAD`).
     Scripts,
 }
@@ -108,8 +110,8 @@ pub enum AsyncAction {
     /// Reply OK when the database's commits have taken effect, or fail after this time
     /// (`FOREBAY.SYNC`).
     Sync(Duration),
-    /// Reply with the query that checks an adapter's connection (`FOREBAY.SESSION`).
-    SessionCheck,
+    /// Answer a request of the Postgres port.
+    Port(super::query::PortRequest),
     /// Ask the feed leader for the queries (`FOREBAY.QUERIES`).
     ListQueries,
     /// Reply OK when the other nodes know the prefixes that the clients of this node track, or

@@ -1,25 +1,46 @@
-//! `FOREBAY.QUERY`, and the commands around it.
+//! `FOREBAY.QUERY`, `FOREBAY.PORT`, and the commands around them.
 //!
-//! The client's process turns a text or a digest into a key, and the engine runs `FOREBAY.ROWS` on that
-//! key. So a query is routed, loaded and read at replicas like a GET.
+//! The client's process turns a request into a key, and the engine runs `FOREBAY.ROWS` on that key. So
+//! a query is routed, loaded and read at replicas like a GET.
+
+use std::time::Duration;
 
 use forebay_cluster::membership::groups::ListedQuery;
-use forebay_origin::{KeyError, QueryKey, QueryText, SqlEffect, TextError, is_handle, key_of, split_result};
+use forebay_origin::{KeyError, QueryKey, QueryText, TextError, is_handle, is_query_key, key_of, split_result};
 use forebay_resp::{Args, Reply};
 use forebay_store::Keyspace;
 
 use super::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
 use super::call::{AsyncAction, Call, Flow};
 use crate::base::error::CommandError;
-use crate::cache::queries::{Bypass, Offer};
+use crate::cache::queries::{Bypass, OFF, Offer};
 
 /// The name of the command that reads a query's key.
 pub(crate) const ROWS: &[u8] = b"forebay.rows";
+
+/// The third argument of `FOREBAY.ROWS` is a digest for `FOREBAY.QUERY`. Otherwise it says whether the
+/// request comes from a sidecar, or from a node's own port, which needs no `--queries`.
+const OF_SIDECAR: &[u8] = b"sidecar";
+const OF_NODE: &[u8] = b"node";
+
+/// The second element of a bypass. A text does not show whether its statement writes.
+const EFFECT: &[u8] = b"unknown";
 
 /// These commands are not in `@read`, because they show any row that Forebay's login may read.
 const ON_NODE: Flags = Flags::NOSCRIPT.union(Flags::NO_MULTI);
 
 pub(super) const TABLE: &[Spec] = &[
+    Spec::new("forebay.port", -2, ON_NODE, Categories::DANGEROUS)
+        .on_node(port)
+        .secrets(all_arguments)
+        .tips(&["nondeterministic_output"])
+        .docs(
+            "generic",
+            "7.2.0",
+            "O(N), N being the size of the result",
+            "Serves the Postgres port of a sidecar. Its arguments are internal.",
+            "request [argument ...]",
+        ),
     Spec::new("forebay.queries", 1, ON_NODE, Categories::ADMIN.union(Categories::DANGEROUS))
         .on_node(|_| Ok(Flow::AsyncAction(AsyncAction::ListQueries)))
         .tips(&["nondeterministic_output"])
@@ -27,7 +48,7 @@ pub(super) const TABLE: &[Spec] = &[
             "server",
             "7.2.0",
             "O(N), N being the number of queries",
-            "Lists the queries of FOREBAY.QUERY, each with its hits and the time saved, or the reason why it is not cached.",
+            "Lists the learned queries, each with its hits and the time saved, or the reason why it is not cached.",
             "",
         ),
     Spec::new("forebay.query", -2, ON_NODE, Categories::DANGEROUS)
@@ -41,19 +62,17 @@ pub(super) const TABLE: &[Spec] = &[
             "Returns the rows of an SQL query from the cache, or the reason why the client must run the query itself.",
             "sql-or-digest [parameters [types]]",
         ),
-    Spec::new("forebay.rows", -3, Flags::READONLY.union(Flags::INTERNAL).union(Flags::OF_QUERIES).union(Flags::GETS_BUSY), Categories::empty())
-        .keys(&[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))])
-        .load(Load::OnMiss)
-        .on_keys(rows)
-        .secrets(all_arguments)
-        .docs("generic", "7.2.0", "O(1)", "Answers FOREBAY.QUERY for one key.", "key digest [effect sql refusal]"),
-    Spec::new("forebay.session", 1, ON_NODE, Categories::DANGEROUS).on_node(session).tips(&["nondeterministic_output"]).docs(
-        "generic",
-        "7.2.0",
-        "O(1)",
-        "Returns the SQL that tells whether a connection to Postgres gets the same results as FOREBAY.QUERY.",
-        "",
-    ),
+    Spec::new(
+        "forebay.rows",
+        -3,
+        Flags::READONLY.union(Flags::INTERNAL).union(Flags::OF_QUERIES).union(Flags::GETS_BUSY),
+        Categories::empty(),
+    )
+    .keys(&[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))])
+    .load(Load::OnMiss)
+    .on_keys(rows)
+    .secrets(all_arguments)
+    .docs("generic", "7.2.0", "O(1)", "Answers FOREBAY.QUERY for one key.", "key digest [effect sql refusal]"),
 ];
 
 /// A request for `FOREBAY.QUERY`, as the arguments of `FOREBAY.ROWS`.
@@ -73,8 +92,7 @@ impl<'r> QueryRequest<'r> {
     pub(crate) fn read(args: Args<'r>, reply: &mut Reply) -> Result<Option<QueryRequest<'r>>, CommandError> {
         let (Some(query), None) = (args.get(1), args.get(4)) else { return Err(CommandError::Syntax) };
         let Some(parameters) = args.get(2) else {
-            let effect = QueryText::parse(query, b"").map_or(SqlEffect::Unknown, |text| text.effect);
-            bypass(reply, effect, &Bypass::once("the request has no parameters; send [] for none"));
+            bypass(reply, &Bypass::once("the request has no parameters; send [] for none"));
             return Ok(None);
         };
         let text =
@@ -82,69 +100,103 @@ impl<'r> QueryRequest<'r> {
                 Ok(text) => text,
                 Err(error @ TextError::Types) => return Err(format!("ERR {error}").into()),
                 Err(reason) => {
-                    bypass(reply, SqlEffect::Unknown, &Bypass::for_long(&reason.to_string()));
+                    bypass(reply, &Bypass::for_long(&reason.to_string()));
                     return Ok(None);
                 }
             };
         match key_of(text.as_ref().map_or(query, |text| text.handle.as_bytes()), parameters) {
             Ok(key) => Ok(Some(QueryRequest { key, digest: query, text })),
             Err(reason @ KeyError::TooLong) => {
-                bypass(reply, text.map_or(SqlEffect::Read, |text| text.effect), &Bypass::once(&reason.to_string()));
+                bypass(reply, &Bypass::once(&reason.to_string()));
                 Ok(None)
             }
             Err(error) => Err(format!("ERR {error}").into()),
         }
     }
 
-    pub(crate) fn key(&self) -> &[u8] {
-        &self.key
-    }
-
     /// Calls `run` with the arguments.
     #[inline]
     pub(crate) fn with_args<T>(&self, run: impl FnOnce(Args<'_>) -> T) -> T {
-        let Some(QueryText { sql, handle, effect, refusal }) = &self.text else {
+        let Some(QueryText { sql, handle, refusal, .. }) = &self.text else {
             return run(Args::from(&[ROWS, &self.key, self.digest]));
         };
-        let [handle, effect, sql, refusal] =
-            [handle, effect.as_str(), sql, refusal.unwrap_or_default()].map(str::as_bytes);
-        run(Args::from(&[ROWS, &self.key, handle, effect, sql, refusal]))
+        let [handle, sql, refusal] = [handle, sql, refusal.unwrap_or_default()].map(str::as_bytes);
+        run(Args::from(&[ROWS, &self.key, handle, EFFECT, sql, refusal]))
+    }
+}
+
+/// A request of `FOREBAY.PORT` that waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PortRequest {
+    Sync,
+    Commit,
+    Facts,
+}
+
+/// The requests are those of `server/port/src/cluster.rs`.
+fn port(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    let request = match (call.arg(1), call.args.len()) {
+        (b"READ", 3) | (b"OFFER", 5) if is_query_key(call.arg(2)) => return Ok(Flow::PortRead),
+        (b"SYNC", 2) => PortRequest::Sync,
+        (b"COMMIT", 2) => PortRequest::Commit,
+        (b"FACTS", 4) => PortRequest::Facts,
+        _ => return Err(CommandError::Syntax),
+    };
+    if call.node.is_frontend() {
+        return Ok(Flow::AsyncAction(AsyncAction::AtMember));
+    }
+    if !call.session.caller.is_postgres_port && !call.node.cache.opens_queries() {
+        return Err(format!("ERR {OFF}").into());
+    }
+    Ok(Flow::AsyncAction(AsyncAction::Port(request)))
+}
+
+/// Calls `run` with the arguments of `FOREBAY.ROWS` for a `READ` or an `OFFER` of `FOREBAY.PORT`.
+#[inline]
+pub(crate) fn with_port_args<T>(args: Args<'_>, is_of_node: bool, run: impl FnOnce(Args<'_>) -> T) -> T {
+    let (key, sender) = (args.get(2).unwrap_or_default(), if is_of_node { OF_NODE } else { OF_SIDECAR });
+    match args.get(3).zip(args.get(4)) {
+        Some((definition, refusal)) => run(Args::from(&[ROWS, key, sender, EFFECT, definition, refusal])),
+        None => run(Args::from(&[ROWS, key, sender])),
     }
 }
 
 fn rows(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let (cache, key) = (&call.node.cache, &call.keys[0]);
+    let (cache, key, is_of_port) = (&call.node.cache, &call.keys[0], !is_handle(call.arg(2)));
+    if call.arg(2) != OF_NODE && !cache.opens_queries() {
+        return Ok(bypass(call.reply, &Bypass::for_long(OFF)));
+    }
     if !cache.answers_query(key.bytes()) {
         let word = |at| call.args.get(at).and_then(|word| str::from_utf8(word).ok());
         let offer = word(4).map(|sql| Offer { sql, refusal: word(5).filter(|reason| !reason.is_empty()) });
-        // Only a query that was cached has a digest.
-        let effect = if word(3) == Some(SqlEffect::Unknown.as_str()) { SqlEffect::Unknown } else { SqlEffect::Read };
-        bypass(call.reply, effect, &cache.bypass(key.bytes(), offer));
-        return Ok(());
+        return Ok(bypass(call.reply, &cache.bypass(key.bytes(), offer)));
+    }
+    if cache.freshness.bypass.is_on() {
+        let reason = "the change feed is behind a commit".into();
+        return Ok(bypass(call.reply, &Bypass { reason, pause: Duration::from_millis(20) }));
+    }
+    if is_of_port && call.args.len() > 3 {
+        return Ok(call.reply.ok());
     }
     let (value, mut digits) = (keyspace.read_string(key)?, Vec::new());
-    let Some([columns, rows]) = value.as_ref().and_then(|value| split_result(value.as_bytes(&mut digits))) else {
+    let value = value.as_ref().map(|value| value.as_bytes(&mut digits));
+    if let Some(result) = value.filter(|_| is_of_port) {
+        call.reply.bulk(result);
+    } else if let Some([columns, rows]) = value.and_then(split_result) {
+        call.reply.bulk_array([b"rows", call.arg(2), columns, rows]);
+    } else {
         // This reply is discarded if the key can be loaded.
-        bypass(call.reply, SqlEffect::Read, &Bypass::once("the database has returned no result for it"));
-        return Ok(());
-    };
-    call.reply.array(4);
-    for element in [b"rows", call.arg(2), columns, rows] {
-        call.reply.bulk(element);
+        bypass(call.reply, &Bypass::once("the database has returned no result for it"));
     }
     Ok(())
 }
 
-fn bypass(reply: &mut Reply, effect: SqlEffect, Bypass { reason, pause }: &Bypass) {
+fn bypass(reply: &mut Reply, Bypass { reason, pause }: &Bypass) {
     reply.array(4);
     reply.bulk(b"bypass");
-    reply.bulk(effect.as_str().as_bytes());
+    reply.bulk(EFFECT);
     reply.bulk_integer(pause.as_millis() as i64);
     reply.bulk(reason.as_bytes());
-}
-
-fn session(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    Ok(Flow::AsyncAction(if call.node.is_frontend() { AsyncAction::AtMember } else { AsyncAction::SessionCheck }))
 }
 
 /// Writes the reply to `FOREBAY.QUERIES`.

@@ -92,6 +92,8 @@ pub(crate) struct CallerKind {
     pub(crate) is_replaying: bool,
     /// True for a session from [`Session::for_a_part`], and for preloading. No user's rules apply.
     pub(crate) is_part: bool,
+    /// The requests come from this node's Postgres port. No user's rules apply.
+    pub(crate) is_postgres_port: bool,
 }
 
 /// The arguments and results of the request under way, besides its words and its reply.

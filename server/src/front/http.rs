@@ -12,6 +12,7 @@ mod hosts;
 mod parsed_reply;
 mod password;
 mod serve;
+pub mod sidecar;
 
 use std::io;
 use std::sync::Arc;
@@ -114,7 +115,11 @@ fn health_router(engine: &Arc<Engine>) -> Router<Arc<Engine>> {
 }
 
 async fn scrape(State(engine): State<Arc<Engine>>) -> Response {
-    match metrics::render(engine.node()) {
+    metrics_response(metrics::render(engine.node()))
+}
+
+fn metrics_response(rendered: prometheus::Result<Vec<u8>>) -> Response {
+    match rendered {
         Ok(text) => ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }

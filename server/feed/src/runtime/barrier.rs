@@ -27,6 +27,8 @@ pub struct Barrier {
     number: u64,
     /// The server whose commits it covers.
     server: Option<ServerId>,
+    /// The [position](forebay_origin::Snapshot::position) of a snapshot whose commits it covers, or 0.
+    position: u64,
     outcome: Result<(), BarrierError>,
 }
 
@@ -64,7 +66,7 @@ pub(crate) struct BarrierRequests {
 impl Barriers {
     pub(crate) fn new(health: &Arc<Health>, verifier: &Arc<ServerVerifier>) -> (Barriers, BarrierRequests) {
         let (requested, received) = watch::channel(0);
-        let passed = watch::Sender::new(Barrier { number: 0, server: None, outcome: Ok(()) });
+        let passed = watch::Sender::new(Barrier { number: 0, server: None, position: 0, outcome: Ok(()) });
         let (health, verifier) = (Arc::clone(health), Arc::clone(verifier));
         let requests = BarrierRequests {
             requested: received,
@@ -107,6 +109,11 @@ impl Barriers {
         }
     }
 
+    /// The position of the last barrier that was passed.
+    pub(crate) fn position(&self) -> u64 {
+        self.passed.borrow().position
+    }
+
     pub(crate) fn pass(&self, barrier: Barrier) {
         self.passed.send_replace(barrier);
     }
@@ -124,7 +131,8 @@ impl BarrierRequests {
     }
 
     /// Returns the barrier for the requests up to `number`. The feed must send it as its next event.
-    pub(crate) fn answer(&mut self, number: u64, refusal: Option<SessionError>) -> Barrier {
+    pub(crate) fn answer(&mut self, number: u64, position: u64, refusal: Option<SessionError>) -> Barrier {
+        let position = if refusal.is_some() { 0 } else { position };
         self.answered = number;
         count(&self.health.counters.barriers);
         let outcome = match (refusal, self.health.exclusion()) {
@@ -132,7 +140,7 @@ impl BarrierRequests {
             (None, Some((groups, reason))) => Err(BarrierError::Excluded { groups, reason }),
             (None, None) => Ok(()),
         };
-        Barrier { number, server: self.verifier.server(), outcome }
+        Barrier { number, server: self.verifier.server(), position, outcome }
     }
 }
 

@@ -421,7 +421,7 @@ impl FeedContext {
         }
         if let Some(number) = barrier {
             let room = self.queue.room_for(0).await?;
-            room.send(FeedEvent::Barrier(self.barriers.answer(number, None)));
+            room.send(FeedEvent::Barrier(self.barriers.answer(number, 0, None)));
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ const CLOSED: &str = "the server has closed the connection";
 const NOT_POSTGRES: &str = "the server does not answer as Postgres does";
 
 /// A TCP socket with or without TLS, or a Unix socket.
-pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
 
@@ -66,29 +66,15 @@ pub(super) enum DialError {
 impl Wire {
     /// Opens a socket. A Unix socket is never encrypted.
     pub(super) async fn dial(host: &Host, tls: Tls, encryption: &Encryption) -> Result<Self, DialError> {
-        let failed = |error: io::Error| DialError::Socket(SessionError::Unreachable(error.to_string()));
-        let mut stream = connect(host).await.and_then(forebay_inline::Socket::new).map_err(failed)?;
-        if tls == Tls::Off || host.socket().is_some() {
-            return Ok(Wire::new(stream, false));
-        }
-        let mut request = BytesMut::new();
-        frontend::ssl_request(&mut request);
-        stream.write_all(&request).await.map_err(failed)?;
-        let refused = |problem: &str| Err(DialError::Unfit(SessionError::Unreachable(problem.to_owned())));
-        match stream.read_u8().await.map_err(failed)? {
-            b'S' => match tls::handshake(stream, &host.name, encryption.verify, &encryption.files).await {
-                Ok(stream) => Ok(Wire::new(stream, true)),
-                Err(problem) => Err(DialError::Handshake(SessionError::Unreachable(problem))),
-            },
-            b'N' if tls == Tls::IfOffered => Ok(Wire::new(stream, false)),
-            b'N' => refused("the server has no TLS, which sslmode requires"),
-            _ => refused(NOT_POSTGRES),
-        }
+        let stream = connect(host).await.and_then(forebay_inline::Socket::new).map_err(DialError::from)?;
+        let tls = if host.socket().is_some() { Tls::Off } else { tls };
+        let (socket, is_encrypted) = negotiate(stream, &host.name, tls, encryption.verify, &encryption.files).await?;
+        Ok(Wire::new(socket, is_encrypted))
     }
 
-    fn new(socket: impl Socket + 'static, is_encrypted: bool) -> Self {
+    fn new(socket: Box<dyn Socket>, is_encrypted: bool) -> Self {
         let largest_message = LARGEST_MESSAGE_AT_FIRST;
-        Wire { socket: Box::new(socket), is_encrypted, has_received: false, input: BytesMut::new(), largest_message }
+        Wire { socket, is_encrypted, has_received: false, input: BytesMut::new(), largest_message }
     }
 
     /// Accepts large messages from now on.
@@ -213,6 +199,38 @@ impl Wire {
             exact.extend_from_slice(&self.input);
             self.input = exact;
         }
+    }
+}
+
+impl From<io::Error> for DialError {
+    fn from(error: io::Error) -> Self {
+        DialError::Socket(unreachable(error))
+    }
+}
+
+/// Asks the server for TLS, unless that is off. Also returns true if the socket is encrypted.
+pub(super) async fn negotiate(
+    mut stream: impl Socket + 'static,
+    name: &str,
+    tls: Tls,
+    verify: tls::Verify,
+    files: &tls::TlsFiles,
+) -> Result<(Box<dyn Socket>, bool), DialError> {
+    if tls == Tls::Off {
+        return Ok((Box::new(stream), false));
+    }
+    let mut request = BytesMut::new();
+    frontend::ssl_request(&mut request);
+    stream.write_all(&request).await?;
+    let refused = |problem: &str| Err(DialError::Unfit(SessionError::Unreachable(problem.to_owned())));
+    match stream.read_u8().await? {
+        b'S' => match tls::handshake(stream, name, verify, files).await {
+            Ok(stream) => Ok((Box::new(stream), true)),
+            Err(problem) => Err(DialError::Handshake(SessionError::Unreachable(problem))),
+        },
+        b'N' if tls == Tls::IfOffered => Ok((Box::new(stream), false)),
+        b'N' => refused("the server has no TLS, which sslmode requires"),
+        _ => refused(NOT_POSTGRES),
     }
 }
 

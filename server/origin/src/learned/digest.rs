@@ -46,7 +46,7 @@ impl QueryDigest {
     }
 
     /// The handle of a text in which these ranges of parameters were folded into lists.
-    pub(super) fn handle(self, lists: &[Range<usize>]) -> String {
+    pub fn handle(self, lists: &[Range<usize>]) -> String {
         lists.iter().fold(format!("#{self}"), |handle, list| format!("{handle}.{}x{}", list.start, list.len()))
     }
 }

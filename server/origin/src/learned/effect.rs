@@ -1,66 +1,103 @@
-//! Tells from the words of a text whether it only reads. An adapter needs no `FOREBAY.SYNC` after such
-//! a statement, even if it is not cached.
+//! Tells whether a statement only reads.
+//!
+//! Its words alone cannot show that: a view, a policy or a function with a familiar name can write. So
+//! the catalog lists the names through which a statement could reach such code ([`Hazards`]).
 
 use std::collections::HashSet;
-use std::sync::LazyLock;
+
+use serde::{Deserialize, Serialize};
 
 use super::tokens::Token;
 
-/// The keywords and types that a parenthesis can follow.
-const KEYWORDS: &str = "all and any array as between bit by case cast char character cube decimal distinct else \
-    except exists filter from group grouping having ilike in intersect interval join lateral like limit \
-    materialized not numeric offset on or over rollup row select sets some then time timestamp timestamptz union \
-    using values varchar when where zone";
+/// Postgres cuts a name to this many bytes.
+const LONGEST_NAME: usize = 63;
 
-/// The functions of Postgres that ORMs usually call. None of them changes anything.
-const FUNCTIONS: &str = "abs age array_agg array_length array_position array_remove array_to_json array_to_string \
-    ascii avg bool_and bool_or btrim cardinality ceil ceiling char_length chr clock_timestamp coalesce concat \
-    concat_ws count current_database current_schema current_setting current_timestamp date date_part date_trunc decode \
-    dense_rank encode every extract first_value floor format generate_series greatest initcap json_agg \
-    json_build_array json_build_object json_object_agg jsonb_agg jsonb_array_elements jsonb_array_elements_text \
-    jsonb_array_length jsonb_build_array jsonb_build_object jsonb_extract_path jsonb_extract_path_text \
-    jsonb_object_agg jsonb_typeof lag last_value lead least left length lower lpad ltrim max md5 min mod now \
-    nullif phraseto_tsquery plainto_tsquery position power random rank regexp_replace replace reverse right round \
-    row_number row_to_json rpad rtrim setweight split_part sqrt statement_timestamp string_agg string_to_array \
-    strpos substr substring sum timezone to_char to_date to_json to_jsonb to_timestamp to_tsquery to_tsvector trim \
-    trunc ts_headline ts_rank ts_rank_cd unnest upper version websearch_to_tsquery";
+/// A text that changes with the objects that [`HAZARDS`] reads.
+pub(crate) const HAZARDS_VERSION: &str = "
+    SELECT concat(count(*), ' ', sum(xmin::text::int8)) FROM (
+        SELECT xmin FROM pg_proc WHERE oid >= 16384
+        UNION ALL SELECT c.xmin FROM pg_rewrite r JOIN pg_class c ON c.oid = r.ev_class WHERE r.oid >= 16384
+        UNION ALL SELECT xmin FROM pg_rewrite WHERE oid >= 16384
+        UNION ALL SELECT c.xmin FROM pg_policy p JOIN pg_class c ON c.oid = p.polrelid
+        UNION ALL SELECT xmin FROM pg_policy
+        UNION ALL SELECT xmin FROM pg_trigger WHERE NOT tgisinternal
+        UNION ALL SELECT xmin FROM pg_depend WHERE refclassid = 1255 AND refobjid >= 16384
+    ) versions";
 
-static HARMLESS: LazyLock<HashSet<&str>> = LazyLock::new(|| KEYWORDS.split(' ').chain(FUNCTIONS.split(' ')).collect());
+/// The [`Hazards`] as JSON.
+///
+/// A function is *safe* if it is compiled and not volatile, or one of Postgres' volatile functions that
+/// change neither rows nor settings. A user's stable function is not, because it may call a volatile one.
+/// Postgres records no dependency on its own functions, so the trees of views and policies are searched.
+pub(crate) const HAZARDS: &str = r"
+    WITH RECURSIVE risky AS (
+        SELECT oid, proname, provolatile, pronargs FROM pg_proc
+        WHERE CASE WHEN oid >= 16384 THEN prolang NOT IN (12, 13) OR provolatile = 'v' OR prokind = 'a' AND EXISTS (
+                SELECT FROM pg_depend d JOIN pg_proc p ON p.oid = d.refobjid
+                WHERE classid = 1255 AND objid = pg_proc.oid AND refclassid = 1255 AND (p.prolang NOT IN (12, 13) OR p.provolatile = 'v'))
+            ELSE proname ~ '_to_xml' OR provolatile = 'v' AND proname !~
+                '^(random|random_normal|clock_timestamp|timeofday|gen_random_uuid|uuidv[47]|currval|lastval|pg_sleep.*|pg_is_in_recovery|pg_(try_)?advisory_.*|pg_.*_size)$' END
+    ), trees (relation, tree) AS (
+        SELECT ev_class, ev_action::text FROM pg_rewrite WHERE oid >= 16384
+        UNION ALL SELECT polrelid, concat(polqual, polwithcheck) FROM pg_policy
+    ), uses (relation, field, object) AS MATERIALIZED (
+        SELECT DISTINCT relation, found[1], found[2]::oid
+        FROM trees, regexp_matches(tree, ':(relid|funcid|opfuncid|aggfnoid|winfnoid) (\d+)', 'g') found
+    ), reaching (relation) AS (
+        SELECT relation FROM uses WHERE field <> 'relid' AND object IN (SELECT oid FROM risky)
+        UNION SELECT uses.relation FROM uses JOIN reaching ON field = 'relid' AND object = reaching.relation
+    ), dependents AS (
+        SELECT classid::regclass::text AS catalog, objid, provolatile
+        FROM pg_depend JOIN risky ON refclassid = 1255 AND refobjid = risky.oid WHERE refobjid >= 16384
+    )
+    SELECT json_build_object(
+        'functions', ARRAY(SELECT DISTINCT proname FROM risky),
+        'fields', ARRAY(SELECT DISTINCT proname FROM risky WHERE oid >= 16384 AND pronargs > 0),
+        'relations', ARRAY(SELECT DISTINCT relname FROM pg_class WHERE oid IN (SELECT relation FROM reaching)),
+        'are_unnamed', EXISTS (SELECT FROM dependents WHERE provolatile <> 'i' AND (catalog IN ('pg_operator', 'pg_cast')
+            OR catalog = 'pg_constraint' AND objid IN (SELECT oid FROM pg_constraint WHERE contypid <> 0))),
+        'writes_run_code', EXISTS (SELECT FROM pg_trigger WHERE NOT tgisinternal AND tgname !~ '^_*forebay')
+            OR EXISTS (SELECT FROM pg_rewrite WHERE oid >= 16384 AND ev_type <> '1')
+            OR EXISTS (SELECT FROM dependents WHERE provolatile <> 'i' AND catalog IN ('pg_attrdef', 'pg_constraint')))";
 
-/// What running a statement can do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SqlEffect {
-    /// It neither writes, nor locks, nor changes the session.
-    Read,
-    Unknown,
+/// The ways in which a statement can run code that may write, or change its session.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hazards {
+    pub functions: HashSet<String>,
+    /// The functions that `row.name` can call.
+    pub fields: HashSet<String>,
+    /// The views, and the tables with policies, that call one of the functions.
+    pub relations: HashSet<String>,
+    /// True if an operator, a cast or a domain calls one. Then any statement may do so.
+    pub are_unnamed: bool,
+    /// True if a write may run a trigger, a rule, or a user's function in a default or a constraint.
+    pub writes_run_code: bool,
 }
 
-impl SqlEffect {
-    pub(super) fn of(tokens: &[Token<'_>]) -> SqlEffect {
-        let is_unknown_call = |(at, pair): (usize, &[Token<'_>])| {
-            let has_schema = at >= 2 && tokens[at - 1].is(".") && !tokens[at - 2].is("pg_catalog");
-            let is_harmless = || !has_schema && HARMLESS.contains(&*pair[0].text.to_ascii_lowercase());
-            pair[1].is("(") && pair[0].is_name() && !is_harmless()
+impl Hazards {
+    /// True if the statement may run such code.
+    pub fn are_in(&self, tokens: &[Token<'_>]) -> bool {
+        let is_hazard = |(at, token): (usize, &Token<'_>)| {
+            let Some(name) = token.name() else { return false };
+            let name = &name[..name.floor_char_boundary(LONGEST_NAME)];
+            // `U&"…"` can spell any name.
+            let (before, after) = (at.checked_sub(1).map_or("", |at| tokens[at].text), tokens.get(at + 1));
+            self.relations.contains(name)
+                || after.is_some_and(|next| next.text == "(") && self.functions.contains(name)
+                || before == "." && self.fields.contains(name)
+                || before == "&" && !token.is_spaced && token.text.starts_with('"')
         };
-        let is_read = is_select(tokens) && !locks_rows(tokens) && !tokens.windows(2).enumerate().any(is_unknown_call);
-        if is_read { SqlEffect::Read } else { SqlEffect::Unknown }
-    }
-
-    /// The word in a reply.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            SqlEffect::Read => "read",
-            SqlEffect::Unknown => "unknown",
-        }
+        self.are_unnamed || tokens.iter().enumerate().any(is_hazard)
     }
 }
 
 /// True for one SELECT that has no INSERT, UPDATE, DELETE or MERGE in it, and creates no table.
-pub(super) fn is_select(tokens: &[Token<'_>]) -> bool {
+pub fn is_select(tokens: &[Token<'_>]) -> bool {
     let changes = |pair: &[Token<'_>]| {
-        pair[1].is(";") || pair[1].is_among("into delete") || pair[1].is("update") && !pair[0].is_among("for key")
+        let is_update = pair[1].is("update") && !pair[0].is_among("for key");
+        pair[1].is(";") || pair[1].is("into") || pair[1].is("delete") || is_update
     };
-    tokens.iter().find(|token| !token.is("(")).is_some_and(|first| first.is_among("select with"))
+    tokens.iter().find(|token| !token.is("(")).is_some_and(|first| first.is("select") || first.is("with"))
         && !tokens.windows(2).any(changes)
 }
 
@@ -74,24 +111,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_select_with_known_functions_counts_as_a_read() {
-        let effect = |sql| SqlEffect::of(&tokens(sql).unwrap());
+    fn only_a_select_without_hazards_counts_as_a_read() {
+        let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        let (functions, fields, relations) = (set(&["f", "nextval"]), set(&["f"]), set(&["Counted"]));
+        let hazards = Hazards { functions, fields, relations, ..Hazards::default() };
+        let is_read = |sql| tokens(sql).is_ok_and(|tokens| is_select(&tokens) && !hazards.are_in(&tokens));
         for sql in [
             "SELECT COUNT(*) FROM t WHERE a IN ($1) AND (b > now());",
             "/* update */ (select 'f()', \"update\" from t) UNION (select pg_catalog.lower(a), 1 from u)",
-            "WITH r AS (SELECT 1) SELECT substring(a FROM 1 FOR 2)::varchar(3) FROM r",
+            "WITH r AS (SELECT 1) SELECT substring(a FROM 1 FOR 2)::varchar(3), f, r.nextval FROM r, counted",
         ] {
-            assert_eq!(effect(sql), SqlEffect::Read, "{sql}");
+            assert!(is_read(sql), "{sql}");
         }
         for sql in [
             "",
-            "SELECT f()",
+            "SELECT F()",
             "SELECT \"f\" (1)",
-            "SELECT app.lower('a')",
-            "SELECT nextval('s')",
-            "SELECT pg_advisory_lock(1)",
+            "SELECT t.f FROM t",
+            "SELECT * FROM \"Counted\"",
+            "SELECT U&\"\\0066\"()",
+            "SELECT pg_catalog.nextval('s')",
             "SELECT * INTO u FROM t",
-            "SELECT * FROM t FOR NO KEY UPDATE",
             "SELECT 1; SELECT 2",
             "SELECT 1 --\r; DROP TABLE t",
             "WITH d AS (DELETE FROM t RETURNING a) SELECT * FROM d",
@@ -99,7 +139,7 @@ mod tests {
             "WITH s AS (SELECT 1) INSERT INTO t SELECT * FROM s",
             "SET ROLE ann",
         ] {
-            assert_eq!(effect(sql), SqlEffect::Unknown, "{sql}");
+            assert!(!is_read(sql), "{sql}");
         }
     }
 }

@@ -22,6 +22,14 @@ pub struct Profile {
 }
 
 impl Profile {
+    /// False if it has a setting that no port sends. A client must not choose `role` for a load.
+    pub fn is_valid(&self) -> bool {
+        let is_text = |text: &String| !text.contains('\0');
+        is_text(&self.role)
+            && self.settings.iter().all(|(name, value)| super::session::names().any(|it| it == name) && is_text(value))
+            && self.formats.iter().all(|format| matches!(format, 0 | 1))
+    }
+
     /// A statement that applies the settings until the end of its transaction. It returns no row.
     pub fn statement(&self) -> String {
         // Some settings are costly to set: `timezone_abbreviations` reads a file.
@@ -33,6 +41,11 @@ impl Profile {
             )
         };
         format!("SELECT WHERE false{}", String::from_iter(self.settings.iter().map(apply)))
+    }
+
+    /// The format code of the column with this index.
+    pub fn format_of(&self, column: usize) -> i16 {
+        self.formats.get(column).or(self.formats.first()).copied().unwrap_or_default()
     }
 
     /// The *definition* of a query with this profile: one line of JSON, and then the SQL.

@@ -8,14 +8,14 @@
 use std::ops::Range;
 
 use super::digest::QueryDigest;
-use super::effect::{self, SqlEffect};
-use super::tokens::{Token, tokens};
-use super::types::GivenType;
+use super::effect;
+use super::tokens::{Token, TokenKind, tokens};
+use super::types::{GivenType, is_folded};
 use crate::group::pattern::MAX_PARAMETERS;
 use crate::postgres::is_relative_time;
 
 /// The most bytes of a text.
-const MAX_TEXT: usize = 64 << 10;
+pub const MAX_TEXT: usize = 64 << 10;
 
 /// Casts from and to these types read the catalog, and no feed follows that.
 const OF_CATALOG: &str = "regclass regcollation regnamespace regoper regoperator regproc regprocedure regrole regtype \
@@ -27,7 +27,8 @@ pub struct QueryText {
     pub sql: String,
     /// The name by which the client can repeat its text and types.
     pub handle: String,
-    pub effect: SqlEffect,
+    /// The parameters that were folded into lists.
+    pub lists: Vec<Range<usize>>,
     /// The reason why it is never cached, if its words show one.
     pub refusal: Option<&'static str>,
 }
@@ -82,7 +83,7 @@ impl QueryText {
         lists.sort_by_key(|list| list.start);
         // No group has the digest of a refused text, even if its types alone are the reason.
         let digest = QueryDigest::of(&refusal.map_or_else(|| sql.clone(), |reason| format!("{reason}\0{sql}")));
-        Ok(QueryText { handle: digest.handle(&lists), sql, effect: SqlEffect::of(&tokens), refusal })
+        Ok(QueryText { handle: digest.handle(&lists), sql, lists, refusal })
     }
 }
 
@@ -108,7 +109,9 @@ fn given_types(oids: &[u8], count: usize) -> Result<Vec<Option<GivenType>>, Text
 fn refusal(tokens: &[Token<'_>]) -> Option<&'static str> {
     let is_odd = |token: &Token<'_>| {
         let is_dollar_quote = token.text.starts_with('$') && token.parameter().is_none();
-        let is_foreign_sign = !token.text.is_ascii() && !token.is_name() && !token.is_string();
+        let is_foreign = |sign: char| !sign.is_ascii() && !sign.is_alphabetic();
+        let is_foreign_sign =
+            matches!(token.kind, TokenKind::Word | TokenKind::Other) && token.text.contains(is_foreign);
         is_dollar_quote || is_foreign_sign || token.text.contains([';', '\0'])
     };
     if effect::locks_rows(tokens) {
@@ -175,16 +178,19 @@ fn list_at(tokens: &[Token<'_>], at: usize, uses: &[usize], types: &[GivenType])
     let inside = &rest[..rest.iter().position(|token| token.is(")") || token.is("("))?];
     let (first, mut count) = (inside.first()?.parameter()?, 0);
     let cast = match inside {
-        [_, one, two, name, ..] if one.is(":") && two.is(":") && name.is_name() => Some(name.text),
+        [_, colons, name, ..] if colons.is("::") && name.is_name() => Some(name.text),
         _ => None,
     };
     for item in inside.split(|token| token.is(",")) {
         let (parameter, own_cast) = item.split_first()?;
-        let is_alike = own_cast.iter().map(|token| token.text).eq(cast.into_iter().flat_map(|name| [":", ":", name]));
+        let is_alike = own_cast.iter().map(|token| token.text).eq(cast.into_iter().flat_map(|name| ["::", name]));
         if parameter.parameter()? != first + count || uses[first + count] > 1 || !is_alike {
             return None;
         }
         count += 1;
+    }
+    if cast.is_some_and(|name| !is_folded(name)) {
+        return None;
     }
     let is_negated = tokens[at - 1].is("not");
     rest[inside.len()].is(")").then_some(List {

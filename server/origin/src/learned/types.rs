@@ -36,6 +36,10 @@ const TYPES: [(u32, u32, &str); 29] = [
 /// The oid of the type `unknown`. Like 0, it lets Postgres infer the type.
 const UNKNOWN: u32 = 705;
 
+/// The types of the `IN` lists that become arrays. `IN` converts its values to the type of the column,
+/// and `= ANY` does not. So `4.1` would miss a `real`.
+const FOLDED: &str = "int2 int4 int8 smallint int integer bigint text varchar uuid bool boolean bytea date";
+
 /// The type that a client has given a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum GivenType {
@@ -61,7 +65,7 @@ impl GivenType {
         match *elements.first()? {
             _ if are_among(&["int2", "int4"]) => Some(GivenType::Array("int4")),
             _ if are_among(&["int2", "int4", "int8"]) => Some(GivenType::Array("int8")),
-            GivenType::Scalar(name) if are_among(&[name]) => Some(GivenType::Array(name)),
+            GivenType::Scalar(name) if is_folded(name) && are_among(&[name]) => Some(GivenType::Array(name)),
             _ => elements.iter().all(|it| *it == GivenType::Inferred).then_some(GivenType::Inferred),
         }
     }
@@ -74,4 +78,18 @@ impl GivenType {
             GivenType::Array(name) => format!("(${number}::{name}[])"),
         }
     }
+}
+
+pub(super) fn is_folded(name: &str) -> bool {
+    FOLDED.split(' ').any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// True if a learned query can have a parameter of this type.
+pub fn is_common_type(oid: u32) -> bool {
+    GivenType::of(oid).is_some()
+}
+
+/// The type of the elements, for the arrays of a common type.
+pub fn element_type(oid: u32) -> Option<u32> {
+    TYPES.iter().find(|(_, array, _)| *array == oid).map(|(scalar, ..)| *scalar)
 }

@@ -10,15 +10,18 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::results::Found;
 use crate::group::GroupConfig;
 use crate::group::key_types::KeyTypes;
 use crate::group::usage::GroupUsage;
+use crate::learned::wire_result::WireResult;
 use crate::learned::{is_learned_name, join_result};
 use crate::load::errors::GroupErrors;
 use crate::load::memory::LoadMemory;
 use crate::load::results::{KeyProblem, QueryLimits, largest_batch};
 use crate::load::{LoadError, Value};
 use crate::logging::text::shortened;
+use crate::postgres::Statement;
 use crate::session::{LoadQuery, LoadedColumn, ManyQuery, MatchedKey, OriginSession, Plan, SessionError, SettingError};
 use crate::sql::placeholder::{Query, QueryError};
 use crate::status::{BATCH_SIZE_BOUNDS, GroupStatus};
@@ -34,6 +37,8 @@ const LARGE_VALUES: usize = 2;
 /// Above this many bytes, a key's reply may not fit into its client's socket.
 const LARGE_ROWS: usize = 64 << 10;
 
+const BAD_VALUE: &str = "the query does not accept the value of a parameter";
+
 const SEVERAL_ROWS: &str = "the query returned several rows for one key. To get all of them, write as = \"json_array\". To get one of them, add LIMIT 1";
 
 /// One group's loads.
@@ -41,6 +46,8 @@ const SEVERAL_ROWS: &str = "the query returned several rows for one key. To get 
 pub struct GroupLoad {
     pub(crate) name: Arc<str>,
     load: LoadQuery,
+    /// The statement that applies the settings of the group's profile.
+    pub(crate) settings: Option<Arc<Statement>>,
     plan: Mutex<Option<(Instant, Arc<Plan>)>>,
     /// The types of the last plan. They outlast it, because they are needed during outages, too.
     pub(crate) key_types: ArcSwapOption<KeyTypes>,
@@ -72,6 +79,7 @@ impl GroupLoad {
         Ok(GroupLoad {
             name: group.name.as_str().into(),
             load: load_query(group)?,
+            settings: group.profile.as_ref().map(|profile| Arc::new(Statement::new(profile.statement()))),
             plan: Mutex::new(None),
             key_types: ArcSwapOption::from_pointee(group.key_types.clone()),
             is_of_table: group.key_types.is_some(),
@@ -94,6 +102,7 @@ impl GroupLoad {
         session: &mut OriginSession,
         keys: &[&MatchedKey],
     ) -> Result<Arc<Plan>, SessionError> {
+        session.use_settings(self.settings.as_ref());
         match self.known_plan() {
             Some(plan) if keys.iter().all(|key| plan.accepts(key)) => Ok(plan),
             _ => Box::pin(self.current_plan(session)).await,
@@ -162,9 +171,14 @@ impl GroupLoad {
     }
 
     /// The value of a key, when all its rows are read.
-    pub(crate) fn finish(&self, plan: &Plan, value: Option<Value>, is_unfit: bool) -> Option<Value> {
+    pub(crate) fn finish(&self, plan: &Plan, Found { value, snapshot, is_unfit }: Found) -> Option<Value> {
         if !self.load.shape.is_array() || is_unfit {
             return value;
+        }
+        if let (Plan::Postgres(plan), Some(_)) = (plan, &self.load.profile) {
+            let rows = if let Some(Value::List(rows)) = &value { &rows[..] } else { &[] };
+            let position = snapshot.map_or(u64::MAX, |snapshot| snapshot.position());
+            return Some(Value::String(WireResult::join(position, &plan.wire_columns(), rows)));
         }
         Some(match (Value::json_array(value), plan) {
             (Value::String(rows), Plan::Postgres(plan)) if self.load.has_columns => {
@@ -176,6 +190,7 @@ impl GroupLoad {
 
     /// Lets the database parse the query as it is written.
     pub(crate) async fn parse(&self, session: &mut OriginSession) -> Result<(), SessionError> {
+        session.use_settings(self.settings.as_ref());
         match session {
             OriginSession::Postgres(session) => session.parse(&self.load.query).await,
             OriginSession::Sqlite(_) | OriginSession::Model(_) => Ok(()),
@@ -228,6 +243,10 @@ impl GroupLoad {
         match error {
             SessionError::Unreachable(reason) => LoadError::Down { reason: reason.as_str().into() },
             SessionError::Unfit { problem, .. } => LoadError::Shape { group, problem: shortened(problem).into() },
+            // Postgres quotes values, and those that the port has lifted from a text must stay secret.
+            SessionError::Statement { code, .. } if self.settings.is_some() && !error.may_be_schema_change() => {
+                LoadError::Query { group, message: format!("Postgres has returned the SQLSTATE {code}").into() }
+            }
             other => LoadError::Query { group, message: shortened(&other.to_string()).into() },
         }
     }
@@ -237,6 +256,7 @@ impl GroupLoad {
         match problem {
             KeyProblem::Shape(problem) => LoadError::Shape { group, problem: shortened(&problem).into() },
             KeyProblem::SeveralRows => LoadError::Shape { group, problem: SEVERAL_ROWS.into() },
+            KeyProblem::Query(_) if self.settings.is_some() => LoadError::Query { group, message: BAD_VALUE.into() },
             KeyProblem::Query(message) => LoadError::Query { group, message: shortened(&message).into() },
         }
     }
@@ -271,7 +291,14 @@ fn load_query(group: &GroupConfig) -> Result<LoadQuery, QueryError> {
         None => None,
     };
     let query = Query::parse(group.qualified_load.as_ref().unwrap_or(&group.load))?;
-    Ok(LoadQuery { query, many, shape: group.as_, key: group.key.clone(), has_columns: group.is_learned() })
+    Ok(LoadQuery {
+        query,
+        many,
+        shape: group.as_,
+        key: group.key.clone(),
+        has_columns: group.is_learned(),
+        profile: group.profile.clone(),
+    })
 }
 
 /// One group's counters since the start.

@@ -11,7 +11,7 @@ use super::Origin;
 use crate::endpoint::Generation;
 use crate::group::Shape;
 use crate::group::served::Served;
-use crate::load::results::Results;
+use crate::load::results::{Found, Results};
 use crate::load::{TargetId, Value};
 use crate::session::{LoadQuery, MatchedKey, OriginSession, SessionError};
 use crate::sql::placeholder::Query;
@@ -100,8 +100,15 @@ impl AuditConnection {
         let plan = match other {
             Some(query) => {
                 let key = served.rules.group.key.clone();
-                let query =
-                    LoadQuery { query: query.clone(), many: None, shape: Shape::String, key, has_columns: false };
+                let query = LoadQuery {
+                    query: query.clone(),
+                    many: None,
+                    shape: Shape::String,
+                    key,
+                    has_columns: false,
+                    profile: None,
+                };
+                session.use_settings(load.settings.as_ref());
                 Arc::new(session.plan(&query).await.map_err(|(_, error)| error)?)
             }
             None => load.plan_for(&mut session, &[&key]).await?,
@@ -113,7 +120,7 @@ impl AuditConnection {
         self.sessions[place] = Some((session, generation));
         match results.keys.remove(0) {
             Ok(found) if other.is_some() => Ok(found.value),
-            Ok(found) => Ok(load.finish(&plan, found.value, found.is_unfit || !plan.accepts(&key))),
+            Ok(found) => Ok(load.finish(&plan, Found { is_unfit: found.is_unfit || !plan.accepts(&key), ..found })),
             Err(problem) => Err(SessionError::unfit(load.key_error(problem).reason(), "")),
         }
     }

@@ -152,10 +152,13 @@ impl Origin {
         let fingerprint = group.fingerprint();
         let rules = self.rules_of(batchers, Arc::new(group), fingerprint);
         let targets = self.targets_of(&rules);
-        let queue = self.start_batcher(batchers, &load, targets, AllowedTargets::All);
-        let primary_queue = match targets.len() {
-            1 => Arc::clone(&queue),
-            _ => self.start_batcher(batchers, &load, targets, AllowedTargets::Primary),
+        // The Postgres port needs the position of each load, which a standby's snapshot lacks.
+        let allowed = if rules.group.profile.is_some() { AllowedTargets::Primary } else { AllowedTargets::All };
+        let queue = self.start_batcher(batchers, &load, targets, allowed);
+        let primary_queue = if targets.len() == 1 || allowed == AllowedTargets::Primary {
+            Arc::clone(&queue)
+        } else {
+            self.start_batcher(batchers, &load, targets, AllowedTargets::Primary)
         };
         let id = batchers.new_id();
         Served { id, first_id: id, fingerprint, rules, load, writes, queue, primary_queue }

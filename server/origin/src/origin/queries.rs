@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 
 use super::Origin;
 use super::parsed_config::group_load;
 use crate::config::{OriginConfig, QUERIES_ORIGIN};
 use crate::endpoint::Endpoint;
 use crate::group::{Feed, GroupConfig};
-use crate::learned::check::{IDENTITY, SCHEMAS, SessionFacts};
+use crate::learned::effect::{HAZARDS, HAZARDS_VERSION, Hazards};
+use crate::learned::session::{IDENTITY, SCHEMAS};
 use crate::postgres::Catalog;
 use crate::session::{Connector, OriginSession, SessionError};
 use crate::targets::{AllowedTargets, Targets};
@@ -22,27 +24,76 @@ const MAY_READ_LOG: &str = "
         AND (rolsuper OR rolreplication OR coalesce(pg_has_role(to_regrole('rds_replication'), 'USAGE'), false)))
     FROM pg_catalog.pg_roles WHERE rolname = current_user";
 
+/// The columns of [`DatabaseFacts::defaults`] and [`DatabaseFacts::reloaded_at`].
+const DEFAULTS: &str = "(SELECT concat(count(*), ' ', sum(xmin::text::int8)) FROM pg_db_role_setting), \
+    (date_part('epoch', pg_conf_load_time()) * 1e6)::int8";
+
+/// The facts about the database by which the Postgres port judges its connections and their statements.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseFacts {
+    /// See [`crate::SessionFacts::identity`].
+    pub identity: String,
+    /// A text that changes with the settings of roles and databases.
+    pub defaults: String,
+    /// The time at which a session has last read the configuration files, in microseconds.
+    pub reloaded_at: i64,
+    /// A text that changes with the hazards.
+    pub version: String,
+    /// A message leaves them out if its receiver has this version.
+    pub hazards: Option<Arc<Hazards>>,
+}
+
 impl Origin {
     /// The endpoint of `--queries-origin`, if that is set.
     pub fn endpoint_of_queries(&self) -> Option<&Arc<Endpoint>> {
         self.query_targets.as_ref().map(|targets| targets.primary())
     }
 
-    /// The query by which an adapter checks its connection.
+    /// Checks that `--queries-origin` fits `--origin`. The feeds watch the origin's database, and the
+    /// names in the origin's search path.
     ///
     /// # Errors
-    /// When the primary does not answer, or `--queries-origin` does not fit `--origin`.
-    pub fn session_check(&self) -> BoxFuture<'_, Result<String, SessionError>> {
+    /// When the primary does not answer, or the two do not fit.
+    pub fn check_login_of_queries(&self) -> BoxFuture<'_, Result<(), SessionError>> {
         async move {
-            let row = self.row(self.targets_of_queries(), &SessionFacts::query()).await?;
-            let facts =
-                SessionFacts::read(&row).ok_or_else(|| SessionError::unfit("the database returned no row", ""))?;
-            if self.query_targets.is_some() {
-                self.compare_with_loads(&facts).await?;
-            }
-            Ok(facts.check())
+            let Some(targets) = &self.query_targets else { return Ok(()) };
+            let sql = format!("SELECT {IDENTITY}, {SCHEMAS}");
+            let (own, of_loads) = (self.row(targets, &sql).await?, self.row(&self.targets, &sql).await?);
+            let schemas = |row: &[String]| serde_json::from_str::<Vec<String>>(row.get(1)?).ok();
+            let is_within = |(own, others): (Vec<String>, Vec<String>)| own.iter().all(|it| others.contains(it));
+            let problem = if own.first() != of_loads.first() {
+                "--queries-origin leads to another server or database than --origin"
+            } else if !schemas(&own).zip(schemas(&of_loads)).is_some_and(is_within) {
+                "the search path of --queries-origin has a schema that --origin lacks"
+            } else {
+                return Ok(());
+            };
+            Err(SessionError::unfit(problem, ""))
         }
         .boxed()
+    }
+
+    /// The facts that the Postgres port needs. The hazards are read only if they differ from the `former` ones.
+    ///
+    /// # Errors
+    /// When the primary does not answer.
+    pub fn database_facts<'a>(
+        &'a self,
+        former: Option<&'a DatabaseFacts>,
+    ) -> BoxFuture<'a, Result<DatabaseFacts, SessionError>> {
+        let question = async move |session: &mut OriginSession| {
+            let unreadable = || SessionError::unfit("the database's catalog cannot be read", "");
+            let sql = format!("SELECT {IDENTITY}, {DEFAULTS}, ({HAZARDS_VERSION})");
+            let row = session.own_row(&sql).await?.try_into().map_err(|_| unreadable())?;
+            let [identity, defaults, reloaded_at, version]: [String; 4] = row;
+            let hazards = match former.filter(|it| it.version == version && it.identity == identity) {
+                Some(former) => former.hazards.clone(),
+                None => serde_json::from_str(&session.own_row(HAZARDS).await?.concat()).map_err(|_| unreadable())?,
+            };
+            let reloaded_at = reloaded_at.parse().map_err(|_| unreadable())?;
+            Ok(DatabaseFacts { identity, defaults, reloaded_at, version, hazards })
+        };
+        self.ask(self.targets_of_queries(), question).boxed()
     }
 
     /// Lets Postgres parse the query of a learned group as a statement of its own. Nothing is run.
@@ -81,17 +132,6 @@ impl Origin {
 
     pub(super) fn targets_of_queries(&self) -> &Arc<Targets> {
         self.query_targets.as_ref().unwrap_or(&self.targets)
-    }
-
-    /// The feeds watch the origin's database, and the names in the origin's search path.
-    async fn compare_with_loads(&self, facts: &SessionFacts) -> Result<(), SessionError> {
-        match &self.row(&self.targets, &format!("SELECT {IDENTITY}, {SCHEMAS}")).await?[..] {
-            [identity, schemas] if *identity == facts.identity && facts.has_path_within(schemas) => Ok(()),
-            [identity, _] if *identity == facts.identity => {
-                Err(SessionError::unfit("the search path of --queries-origin has a schema that --origin lacks", ""))
-            }
-            _ => Err(SessionError::unfit("--queries-origin leads to another server or database than --origin", "")),
-        }
     }
 
     async fn row(&self, targets: &Arc<Targets>, sql: &str) -> Result<Vec<String>, SessionError> {

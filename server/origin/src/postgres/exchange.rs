@@ -93,8 +93,8 @@ pub(super) enum ExchangeError {
 /// The state of an exchange whose replies are being read.
 pub(super) struct Progress {
     began: Instant,
-    /// True until the prelude has ended.
-    in_prelude: bool,
+    /// The statements before the first step that have not ended.
+    preludes: usize,
     /// The ids of the named statements.
     named: SmallVec<[u64; 4]>,
     /// True if an earlier exchange has prepared one of them.
@@ -129,7 +129,7 @@ impl PostgresSession {
     }
 
     /// The rows of one of Forebay's own queries of the catalog.
-    pub(super) async fn own_rows(&mut self, sql: &str, arguments: &[Bytes]) -> Result<Vec<Vec<String>>, SessionError> {
+    pub(crate) async fn own_rows(&mut self, sql: &str, arguments: &[Bytes]) -> Result<Vec<Vec<String>>, SessionError> {
         let steps = [Step::RunOnce(USE_OWN_PATH, &[]), Step::RunOnce(sql, arguments)];
         Ok(self.exchange(&steps).await?.pop().unwrap_or_default().rows)
     }
@@ -142,11 +142,16 @@ impl PostgresSession {
         if in_prelude {
             self.encode(Step::Run(&self.prelude, &[milliseconds(limit).into()]), &mut progress, &mut messages)?;
         }
+        let settings = self.settings_of_profile.as_deref().filter(|_| !steps.is_empty());
+        if let Some(settings) = settings {
+            self.encode(Step::Run(settings, &[]), &mut progress, &mut messages)?;
+        }
+        let preludes = usize::from(in_prelude) + usize::from(settings.is_some());
         for step in steps {
             self.encode(*step, &mut progress, &mut messages)?;
         }
         frontend::sync(&mut messages);
-        self.progress = Some(Progress { in_prelude, ..progress });
+        self.progress = Some(Progress { preludes, ..progress });
         self.wire.socket.write_all(&messages).await?;
         Ok(self.wire.socket.flush().await?)
     }
@@ -157,7 +162,10 @@ impl PostgresSession {
         let progress = self.progress.get_or_insert_default();
         Ok(match message {
             Message::DataRow(row) => Reply::Row(row),
-            Message::CommandComplete(_) if std::mem::take(&mut progress.in_prelude) => Reply::Other,
+            Message::CommandComplete(_) if progress.preludes > 0 => {
+                progress.preludes -= 1;
+                Reply::Other
+            }
             Message::CommandComplete(done) => Reply::Done(count(done.tag()?)),
             Message::ParameterDescription(body) => {
                 progress.parameters = body.parameters().collect()?;
@@ -213,7 +221,9 @@ impl PostgresSession {
             messages.extend_from_slice(argument);
             Ok(IsNull::No)
         };
-        frontend::bind("", name, formats.iter().copied(), arguments.iter().enumerate(), copy, [], messages)
+        let results = if let Step::Run(statement, _) = step { &statement.result_formats[..] } else { &[] };
+        let (formats, results) = (formats.iter().copied(), results.iter().copied());
+        frontend::bind("", name, formats, arguments.iter().enumerate(), copy, results, messages)
             .map_err(|_| io::Error::other("the parameters are too large for Postgres"))?;
         frontend::execute("", 0, messages)
     }
@@ -252,7 +262,7 @@ impl PostgresSession {
     /// not become ready.
     async fn failed(&mut self, reported: Reported) -> ExchangeError {
         let mut reported = Box::new(reported);
-        if self.progress.as_ref().is_some_and(|it| it.in_prelude) && reported.message.contains(OTHER_SERVER) {
+        if self.progress.as_ref().is_some_and(|it| it.preludes > 0) && reported.message.contains(OTHER_SERVER) {
             (reported.code, reported.message) = (TRY_AGAIN.into(), "the pooler leads to another server now".into());
             self.has_moved = true;
         }
@@ -280,7 +290,7 @@ impl PostgresSession {
 impl Default for Progress {
     fn default() -> Progress {
         let (named, parameters) = Default::default();
-        Progress { began: Instant::now(), in_prelude: false, named, reuses: false, parameters }
+        Progress { began: Instant::now(), preludes: 0, named, reuses: false, parameters }
     }
 }
 

@@ -23,9 +23,13 @@ use super::prepared::{BINARY, Statement, TEXT};
 use crate::group::Shape;
 use crate::group::key_types::KeyTypes;
 use crate::group::pattern::KeyPattern;
+use crate::learned::profile::Profile;
 use crate::session::SessionError;
 use crate::sql::placeholder::Query;
 use crate::sql::quoting::quoted_name;
+
+/// The columns before those of the query.
+pub(super) const HEAD_COLUMNS: usize = 4;
 
 /// The statements for a group's queries. They are right as long as Postgres describes the queries
 /// as in their signatures.
@@ -55,6 +59,8 @@ pub(super) struct Load {
     pub(super) signature: Signature,
     pub(super) parameters: Vec<Parameter>,
     pub(super) columns: Vec<Column>,
+    /// True if a value has the rows as Postgres sends them.
+    pub(super) is_verbatim: bool,
 }
 
 /// A statement whose placeholders are the plan's parameters, numbered from 1.
@@ -233,6 +239,18 @@ impl Wrapped {
     pub(super) fn new(sql: String, of_arrays: bool, signatures: Vec<Signature>, trial: String) -> Self {
         let descriptions: Vec<_> = signatures.iter().map(|signature| &signature.description).collect();
         Wrapped { statement: Statement::for_schema(sql, descriptions), of_arrays, signatures, trial }
+    }
+
+    /// Gives the statement the profile's formats, and a name of its own: Postgres reads the constants
+    /// of a prepared statement only once, with the settings of that moment.
+    pub(super) fn use_profile(&mut self, profile: &Profile, columns: usize) {
+        let Statement { sql, id, formats, .. } = &mut self.statement;
+        let of_columns = (0..columns).map(|column| profile.format_of(column));
+        self.statement = Statement {
+            formats: std::mem::take(formats),
+            result_formats: [TEXT; HEAD_COLUMNS].into_iter().chain(of_columns).collect(),
+            ..Statement::for_schema(std::mem::take(sql), (*id, &profile.settings))
+        };
     }
 }
 

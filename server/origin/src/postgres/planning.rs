@@ -1,5 +1,7 @@
 //! Asks the database about a group's queries, and makes their [`PostgresPlan`].
 
+use bytes::BufMut;
+
 use super::columns::{self, refuse_unfit_columns};
 use super::describe::{Signature, place_among};
 use super::many;
@@ -76,19 +78,32 @@ impl PostgresSession {
         let described = self.describe(&plan::for_one_key(query, &parameters)).await?;
         let columns = self.columns(&described).await?;
         refuse_unfit_columns(*shape, &columns)?;
-        let load = Load { shape: *shape, key: key.clone(), signature, parameters, columns };
+        let load = Load {
+            shape: *shape,
+            key: key.clone(),
+            signature,
+            parameters,
+            columns,
+            is_verbatim: queries.profile.is_some(),
+        };
         let single = load.single(query)?;
         self.describe(&single.statement.sql).await?;
         let batched = load.batched(query, &single);
         let is_batched = !load.parameters.is_empty() && self.accepts(&batched.statement.sql).await?;
-        Ok(PostgresPlan {
+        let mut plan = PostgresPlan {
             of_short_lists: load.of_short_lists(query)?,
             load,
             single,
             batched: is_batched.then_some(batched),
             least_joined: Default::default(),
             many: None,
-        })
+        };
+        if let Some(profile) = &queries.profile {
+            for wrapped in [&mut plan.single].into_iter().chain(&mut plan.of_short_lists).chain(&mut plan.batched) {
+                wrapped.use_profile(profile, plan.load.columns.len());
+            }
+        }
+        Ok(plan)
     }
 
     /// True if the parameter is an integer, and a later use of it alone would get a larger type.
@@ -129,6 +144,23 @@ impl PostgresPlan {
         let columns =
             columns.map(|((name, of), (table, number, size, modifier))| (name, table, number, of, size, modifier));
         serde_json::to_string(&Vec::from_iter(columns)).unwrap_or_default()
+    }
+
+    /// The columns as in a `RowDescription`, with the format code of text.
+    pub(crate) fn wire_columns(&self) -> Vec<u8> {
+        let description = &self.load.signature.description;
+        let mut columns = Vec::from((description.columns.len() as u16).to_be_bytes());
+        for ((name, of), (table, number, size, modifier)) in description.columns.iter().zip(&description.details) {
+            columns.put_slice(name.as_bytes());
+            columns.put_u8(0);
+            columns.put_u32(*table);
+            columns.put_i16(*number);
+            columns.put_u32(*of);
+            columns.put_i16(*size);
+            columns.put_i32(*modifier);
+            columns.put_i16(0);
+        }
+        columns
     }
 
     /// The columns of `load`.

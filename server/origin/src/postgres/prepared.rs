@@ -11,7 +11,7 @@ use foldhash::HashMap;
 /// up to eight. Further statements are unnamed.
 const MOST_STATEMENTS: usize = 1024;
 
-/// The format codes of parameters. Columns have the default format, which is text.
+/// The format codes of parameters and columns.
 pub(super) const TEXT: i16 = 0;
 pub(super) const BINARY: i16 = 1;
 
@@ -20,12 +20,14 @@ static NAMES: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// SQL with parameters, and its name in every session.
 #[derive(Debug)]
-pub(super) struct Statement {
+pub(crate) struct Statement {
     pub(super) sql: String,
     pub(super) name: String,
     pub(super) id: u64,
     /// The format code of each parameter, or one for all.
     pub(super) formats: Vec<i16>,
+    /// The format code of each column. Empty for text.
+    pub(super) result_formats: Vec<i16>,
 }
 
 /// The statements that a session has prepared, by their ids.
@@ -41,14 +43,14 @@ struct Preparation {
 }
 
 impl Statement {
-    pub(super) fn new(sql: String) -> Self {
+    pub(crate) fn new(sql: String) -> Self {
         Statement::for_schema(sql, ())
     }
 
     /// A statement whose name also depends on `schema`, the facts for which it was made.
     pub(super) fn for_schema(sql: String, schema: impl Hash) -> Self {
         let id = NAMES.hash_one((&sql, schema));
-        Statement { sql, name: format!("forebay_{id:016x}"), id, formats: vec![BINARY] }
+        Statement { sql, name: format!("forebay_{id:016x}"), id, formats: vec![BINARY], result_formats: Vec::new() }
     }
 }
 

@@ -16,6 +16,7 @@ use super::describe::Signature;
 use super::exchange::Description;
 use super::plan::Load;
 use crate::group::Shape;
+use crate::learned::wire_result;
 use crate::load::Value;
 use crate::load::results::{Found, KeyProblem, Results, add_row};
 use crate::session::SessionError;
@@ -147,6 +148,10 @@ impl<'p> RowReader<'p> {
     /// One row of a collection.
     fn element(&self, cells: &mut Cells<'_>) -> Result<Result<Option<Value>, KeyProblem>, SessionError> {
         let Load { shape, columns, .. } = self.load;
+        if self.load.is_verbatim {
+            let cells = columns.iter().map(|_| cells.next()).collect::<Result<SmallVec<[_; 16]>, _>>()?;
+            return Ok(Ok(Some(Value::List(vec![wire_result::data_row(&cells)]))));
+        }
         if *shape == Shape::Rows {
             return Ok(Value::of_texts(&columns.iter().map(|_| cells.next()).collect::<Result<Vec<_>, _>>()?));
         }

@@ -1,6 +1,7 @@
 //! One connection to Postgres, for loads and writes.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::exchange::Progress;
@@ -23,6 +24,8 @@ pub struct PostgresSession {
     /// Sets the statement timeout to `$1`, and applies the other settings, for one transaction. It
     /// returns no row.
     pub(super) prelude: Statement,
+    /// Applies the settings of the group that is being loaded, after the prelude.
+    pub(crate) settings_of_profile: Option<Arc<Statement>>,
     /// `None` if a pooler may share the session. Otherwise the session itself has the settings.
     pub(super) prepared: Option<Prepared>,
     /// The exchange whose replies are not all read.
@@ -69,6 +72,7 @@ impl PostgresSession {
             wire: login.into_wire(),
             timeout,
             prelude,
+            settings_of_profile: None,
             prepared: (!server.is_proxied).then(Prepared::default),
             progress: None,
             clock: None,

@@ -107,7 +107,8 @@ pub(crate) fn canonical(value: &[u8]) -> Vec<u8> {
     number.map_or_else(|| text.to_owned(), |number| number.to_string()).into_bytes()
 }
 
-pub(crate) fn is_relative_time(text: &str) -> bool {
+/// True if the text has a word such as `today`.
+pub fn is_relative_time(text: &str) -> bool {
     has_word(text, &RELATIVE_TIMES)
 }
 

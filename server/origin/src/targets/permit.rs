@@ -125,6 +125,7 @@ impl Permit {
         self.outcome = QueryOutcome::Answered;
         self.report_success(now);
         connection.idle_since = now;
+        connection.session.use_settings(None);
         let target = self.database();
         if connection.session.is_ready() && target.state.lock().can_keep(&connection, &target.limits, now) {
             self.idle = Some(connection);

@@ -147,9 +147,10 @@ impl Config {
     }
 
     fn risk_of_queries(&self) -> Option<Diagnostic> {
-        let problem = "clients of FOREBAY.QUERY can read every table that the login of --origin can read";
+        let problem = "sidecars and clients of FOREBAY.QUERY can read every table that the login of --origin can read";
         let hint = "give --queries-origin with a login that may read only the tables to cache";
-        self.origin.as_ref()?.queries.as_ref()?.url.is_none().then(|| Diagnostic::unplaced("--queries", problem, hint))
+        let queries = self.origin.as_ref()?.queries.as_ref()?;
+        (queries.is_open && queries.url.is_none()).then(|| Diagnostic::unplaced("--queries", problem, hint))
     }
 
     fn risk_of_client_ports(&self) -> Option<Diagnostic> {

@@ -19,9 +19,13 @@ pub struct BindAddress {
 
 impl Bind {
     pub(super) fn read(reader: &mut SettingsReader<'_>) -> Bind {
-        let mut given = reader.all("bind", addresses).concat();
+        Bind::read_setting(reader, "bind")
+    }
+
+    pub(super) fn read_setting(reader: &mut SettingsReader<'_>, name: &str) -> Bind {
+        let mut given = reader.all(name, addresses).concat();
         if given.is_empty() {
-            given = reader.value("bind", addresses);
+            given = reader.value(name, addresses);
         }
         Bind::of(&given)
     }

@@ -75,7 +75,8 @@ impl ClusterRole {
     pub(super) fn read(reader: &mut SettingsReader<'_>) -> ClusterRole {
         match reader.command_line.task {
             Task::Frontend => ClusterRole::Frontend(FrontendConfig::read(reader)),
-            Task::Cluster(_)
+            Task::Sidecar
+            | Task::Cluster(_)
             | Task::Groups(_)
             | Task::Feed(_)
             | Task::Migrate(_)

@@ -12,7 +12,7 @@ use forebay_migrate::command_line::{
     Migration, {self as migration},
 };
 
-use super::setting::{Audience, Setting};
+use super::setting::Setting;
 use super::table::{CONFIG_FILE, settings};
 use super::{ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task, help};
 
@@ -94,6 +94,7 @@ fn task(name: &str, matches: &ArgMatches) -> Task {
     match name {
         "check" => Task::Check,
         "frontend" => Task::Frontend,
+        "sidecar" => Task::Sidecar,
         "queries" => Task::Cluster(ClusterAction::ListQueries { shows_all: matches.get_flag(ALL) }),
         "completions" => Task::Completions(matches.get_one(SHELL).copied().unwrap_or(Shell::Bash)),
         "manual" => Task::Manual(matches.get_one::<PathBuf>(DIRECTORY).cloned().unwrap_or_default()),
@@ -172,6 +173,7 @@ pub fn command() -> Command {
         .args(arguments())
         .subcommand(node.args(arguments()))
         .subcommand(frontend.args(frontend_arguments()))
+        .subcommand(sidecar())
         .subcommand(migration::with_assessment(check.args(arguments())))
         .subcommand(demo().args(arguments()))
         .subcommand(cluster())
@@ -189,6 +191,24 @@ pub fn command() -> Command {
              (http_port).\nA flag overrides the environment, and the environment overrides the file.",
         );
     help::with_examples(binary)
+}
+
+fn sidecar() -> Command {
+    let own = |setting: &'static Setting| {
+        let text = match setting.name {
+            "origin" => "The database: postgres://HOST:PORT/DATABASE. It needs no user and no password",
+            "postgres-port" => "The port for the application's connections",
+            "bind" => "An IP address of the HTTP port and the metrics port",
+            "http-port" => "Health checks at /health and /ready",
+            "threads" => "Threads that take connections in turn [default: 1]",
+            "grace" => "How long a shutdown waits until the application has closed its connections",
+            _ => setting.help,
+        };
+        argument(setting).help(with_default(text, Task::Sidecar.default_of(setting)))
+    };
+    Command::new("sidecar")
+        .about("Run the Postgres port beside an application; it relays every statement while the nodes are away")
+        .args(settings().filter(|setting| Task::Sidecar.has(setting)).chain([&CONFIG_FILE]).map(own))
 }
 
 fn completions() -> Command {
@@ -339,12 +359,12 @@ fn feed() -> Command {
 
 /// A subcommand that sends a request to a running cluster.
 fn action(name: &'static str, about: &'static str) -> Command {
-    let settings = settings().filter(|setting| setting.audience != Audience::Servers);
+    let settings = settings().filter(|setting| setting.is_of_commands());
     Command::new(name).about(about).args(settings.chain([&CONFIG_FILE]).map(argument))
 }
 
 fn arguments() -> Vec<Arg> {
-    let settings = settings().filter(|setting| setting.audience != Audience::Commands);
+    let settings = settings().filter(|setting| setting.is_of_servers());
     settings.chain([&CONFIG_FILE]).map(argument).collect()
 }
 
@@ -372,14 +392,17 @@ fn frontend_arguments() -> Vec<Arg> {
         "peer-tls-cert" => argument(setting).help("The frontend's certificate chain in PEM, which it shows to nodes"),
         _ => argument(setting).hide(setting.not_for_frontends.is_some()),
     };
-    let settings = settings().filter(|setting| setting.audience != Audience::Commands);
+    let settings = settings().filter(|setting| setting.is_of_servers());
     settings.chain([&CONFIG_FILE]).map(own).collect()
 }
 
 /// Values stay text here, so that their errors are reported together with those of the environment
 /// and the file.
 fn argument(setting: &'static Setting) -> Arg {
-    let argument = Arg::new(setting.name).long(setting.name).help(help(setting)).help_heading(setting.topic.heading());
+    let argument = Arg::new(setting.name)
+        .long(setting.name)
+        .help(with_default(setting.help, setting.default))
+        .help_heading(setting.topic.heading());
     if setting.is_switch() {
         argument
             .num_args(0..=1)
@@ -404,9 +427,9 @@ fn value_hint(setting: &Setting) -> ValueHint {
     }
 }
 
-fn help(setting: &Setting) -> String {
-    match setting.default {
-        "" | "false" => setting.help.to_owned(),
-        default => format!("{} [default: {default}]", setting.help),
+fn with_default(help: &str, default: &str) -> String {
+    match default {
+        "" | "false" => help.to_owned(),
+        default => format!("{help} [default: {default}]"),
     }
 }

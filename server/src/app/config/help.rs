@@ -15,7 +15,7 @@ struct Page {
 }
 
 const ORIGIN: (&str, &str) = ("origin", "The database: postgres://… or sqlite://FILE");
-const QUERIES: (&str, &str) = ("queries", "Cache the queries that adapters send");
+const POSTGRES_PORT: (&str, &str) = ("postgres-port", "A port for applications' SQL, such as 7432");
 const TABLES: (&str, &str) = ("tables", "Tables to serve: all, or users,orders");
 const GROUPS: (&str, &str) = ("groups", "A file with key patterns and their queries");
 const PORT: (&str, &str) = ("port", "The port for Redis clients [default: 6379]");
@@ -31,9 +31,9 @@ const BINARY: Page = Page {
     examples: &[
         "forebay demo                                      # needs no database",
         "forebay --origin postgres://db/shop --tables all  # then: GET users:42",
-        "forebay --origin postgres://db/shop --queries     # for an adapter",
+        "forebay --origin postgres://db/shop --postgres-port 7432",
     ],
-    settings: &[ORIGIN, QUERIES, TABLES, GROUPS, MAXMEMORY, PORT, JOIN, CONFIG],
+    settings: &[ORIGIN, POSTGRES_PORT, TABLES, GROUPS, MAXMEMORY, PORT, JOIN, CONFIG],
 };
 
 const PAGES: &[Page] = &[
@@ -44,6 +44,17 @@ const PAGES: &[Page] = &[
         summary: Some("Run a stateless frontend of a cluster"),
         examples: &["forebay frontend --join 127.0.0.1:8001 --port-offset 100"],
         settings: &[JOIN, ("discover", "A source of nodes, such as dns:NAME"), PORT, PORT_OFFSET, CONFIG],
+    },
+    Page {
+        command: "sidecar",
+        summary: Some("Run the Postgres port beside an application"),
+        examples: &["forebay sidecar --origin postgres://db/shop --cache redis://cache"],
+        settings: &[
+            ("origin", "The database: postgres://HOST/DATABASE"),
+            ("cache", "Nodes with --queries: redis://…"),
+            POSTGRES_PORT,
+            CONFIG,
+        ],
     },
     Page {
         command: "check",

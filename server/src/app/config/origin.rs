@@ -67,11 +67,11 @@ fn read_queries(reader: &mut SettingsReader<'_>, url: Option<String>, has_origin
         reader.refuse("queries-exclude", BadValue::new(error.to_string(), "write names such as sessions,audit.events"));
         Vec::new()
     });
-    let is_on = reader.value("queries", parse::switch);
-    if is_on && !has_origin {
+    let is_open = reader.value("queries", parse::switch);
+    if is_open && !has_origin {
         reader.refuse("queries", BadValue::new("no database is given for the queries", "give --origin postgres://…"));
     }
-    is_on.then_some(QueriesConfig { url, excluded })
+    (is_open || reader.port_or_off("postgres-port").is_some()).then_some(QueriesConfig { url, excluded, is_open })
 }
 
 /// The groups of the configuration file, then those of the groups file, and the warnings about

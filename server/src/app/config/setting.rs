@@ -32,6 +32,8 @@ pub(super) enum Audience {
     All,
     /// Only the commands `forebay cluster` and `forebay groups`.
     Commands,
+    /// Only `forebay sidecar`.
+    Sidecars,
 }
 
 /// A heading of the help.
@@ -93,6 +95,19 @@ impl Setting {
     pub(super) const fn of_commands(mut self) -> Setting {
         self.audience = Audience::Commands;
         self
+    }
+
+    pub(super) const fn of_sidecars(mut self) -> Setting {
+        self.audience = Audience::Sidecars;
+        self
+    }
+
+    pub(super) fn is_of_servers(&self) -> bool {
+        matches!(self.audience, Audience::Servers | Audience::All)
+    }
+
+    pub(super) fn is_of_commands(&self) -> bool {
+        matches!(self.audience, Audience::Commands | Audience::All)
     }
 
     pub(super) fn is_switch(&self) -> bool {

@@ -9,6 +9,7 @@ use super::setting::{Setting, Topic};
 pub(super) const NO_DATA: &str = "a frontend holds no data";
 const NO_LOADS: &str = "a frontend loads nothing: only the nodes that own the keys query the database";
 const NO_MEMBER: &str = "a frontend is not a member of its cluster: only clients connect to it";
+const NO_POSTGRES: &str = "a frontend has no Postgres port: run `forebay sidecar` for that";
 const NO_SLOTS: &str = "a frontend owns no slots: cluster-aware clients connect to the nodes themselves";
 
 /// The path of the configuration file, which cannot be set in the file itself.
@@ -53,6 +54,25 @@ static SETTINGS: &[Setting] = &[
     ),
     Setting::new(
         Topic::Listeners,
+        "postgres-port",
+        "PORT",
+        "off",
+        "The Postgres port, which relays applications to --origin, and answers their repeated reads; 7432 for a sidecar",
+    )
+    .of_nodes(NO_POSTGRES),
+    Setting::new(Topic::Listeners, "postgres-bind", "ADDRESS", "localhost", "As --bind, for the Postgres port")
+        .repeating()
+        .of_nodes(NO_POSTGRES),
+    Setting::new(
+        Topic::Listeners,
+        "postgres-socket",
+        "DIR",
+        "",
+        "A directory for a Unix socket of the Postgres port; `off` for none [default: /tmp for a node whose --origin is a Unix socket]",
+    )
+    .of_nodes(NO_POSTGRES),
+    Setting::new(
+        Topic::Listeners,
         "port-offset",
         "NUMBER",
         "0",
@@ -65,7 +85,7 @@ static SETTINGS: &[Setting] = &[
         "maxclients",
         "COUNT",
         "10000",
-        "The most RESP connections at the same time; further ones are refused",
+        "The most RESP connections at the same time, and the most at the Postgres port; further ones are refused",
     ),
     Setting::new(
         Topic::Node,
@@ -416,7 +436,7 @@ static SETTINGS: &[Setting] = &[
         "queries",
         "",
         "false",
-        "Learn and cache the SQL queries that adapters send by FOREBAY.QUERY",
+        "Learn and cache the SQL queries of sidecars, and of FOREBAY.QUERY",
     )
     .of_nodes(NO_LOADS),
     Setting::new(
@@ -424,7 +444,7 @@ static SETTINGS: &[Setting] = &[
         "queries-origin",
         "URL",
         "",
-        "The origin's direct URL with a login that may only read, for all SQL of --queries; without it, --origin",
+        "The origin's direct URL with a login that may only read, for all SQL of learned queries; without it, --origin",
     )
     .of_nodes(NO_LOADS).secret(),
     Setting::new(Topic::Origin, "queries-origin-file", "FILE", "", "A file with the value of --queries-origin").of_nodes(NO_LOADS),
@@ -437,6 +457,18 @@ static SETTINGS: &[Setting] = &[
     )
     .repeating()
     .of_nodes(NO_LOADS),
+    Setting::new(
+        Topic::Origin,
+        "cache",
+        "URL",
+        "",
+        "For a sidecar: nodes with --queries, as redis://USER:PASSWORD@HOST:PORT or rediss://…; the name may resolve to several",
+    )
+    .repeating()
+    .secret()
+    .of_sidecars(),
+    Setting::new(Topic::Origin, "cache-file", "FILE", "", "A file with the values of --cache").of_sidecars(),
+    Setting::new(Topic::Origin, "cache-ca", "FILE", "", "The certificate authority of the nodes at --cache, in PEM").of_sidecars(),
     Setting::new(
         Topic::Origin,
         "groups",

@@ -7,7 +7,7 @@ use forebay_cluster::state::Placement;
 use forebay_migrate::backup::BackupOptions;
 use forebay_migrate::command_line::Migration;
 
-use super::setting::{Audience, Setting};
+use super::setting::Setting;
 
 /// The settings of `forebay feed`, which connects to a database and to no node. `forebay groups
 /// suggest` also has `--tables`, `--feed` and `--feed-replica-identity`.
@@ -26,11 +26,17 @@ const SETTINGS_OF_DATABASE: [&str; 8] = [
 const SETTINGS_OF_CLIENT_PORT: [&str; 9] =
     ["bind", "port", "port-offset", "requirepass", "requirepass-file", "tls-cert", "tls-key", "tls-ca", "tls-optional"];
 
+/// The settings of `forebay sidecar`.
+const SETTINGS_OF_SIDECAR: &str = "origin origin-file cache cache-file cache-ca postgres-port postgres-bind postgres-socket \
+    bind http-port metrics-port port-offset maxclients threads tls-cert tls-key tls-ca tls-optional insecure grace \
+    log-level log-format";
+
 /// The task of the process: the subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Task {
     Node,
     Frontend,
+    Sidecar,
     Check,
     Demo(DemoOptions),
     Cluster(ClusterAction),
@@ -149,6 +155,10 @@ impl Task {
             (Task::Demo(_), "raft-port") => "0",
             (Task::Frontend, "direct-port") => "off",
             (Task::Frontend, "data-dir") => "",
+            // Several sidecars must fit on one host, and each must outlast its application.
+            (Task::Sidecar, "postgres-port") => "7432",
+            (Task::Sidecar, "http-port" | "metrics-port") => "off",
+            (Task::Sidecar, "grace") => "1h",
             _ => setting.default,
         }
     }
@@ -162,6 +172,7 @@ impl Task {
                     || SETTINGS_OF_DATABASE.contains(&setting.name)
             }
             Task::Migrate(migration) => migration.is_local() && SETTINGS_OF_CLIENT_PORT.contains(&setting.name),
+            Task::Sidecar => SETTINGS_OF_SIDECAR.split(' ').any(|name| name == setting.name),
             Task::Completions(_) | Task::Manual(_) => false,
             Task::Feed(_) => SETTINGS_OF_DATABASE.contains(&setting.name),
             // By default, the command connects to this machine's node, whose address these settings
@@ -170,9 +181,9 @@ impl Task {
                 true
             }
             Task::Backup(_) if SETTINGS_OF_CLIENT_PORT.contains(&setting.name) => true,
-            Task::Cluster(_) | Task::Groups(_) | Task::Backup(_) => setting.audience != Audience::Servers,
-            Task::Frontend => setting.audience != Audience::Commands && setting.not_for_frontends.is_none(),
-            Task::Node | Task::Check | Task::Demo(_) => setting.audience != Audience::Commands,
+            Task::Cluster(_) | Task::Groups(_) | Task::Backup(_) => setting.is_of_commands(),
+            Task::Frontend => setting.is_of_servers() && setting.not_for_frontends.is_none(),
+            Task::Node | Task::Check | Task::Demo(_) => setting.is_of_servers(),
         }
     }
 

@@ -24,6 +24,7 @@ use super::frontend::{as_frontend, follow_as_frontend};
 use super::join::{JoiningMember, join};
 use super::listeners::Listeners;
 use super::node_address::NodeAddress;
+use super::postgres_port::PostgresPort;
 use super::{data_files, descriptors};
 use crate::app::cluster::survivor::Survivor;
 use crate::app::config::{ClusterRole, Config};
@@ -65,6 +66,7 @@ pub struct App {
     /// Cancelling this ends the listeners.
     pub(crate) closing: CancellationToken,
     pub(crate) http: http::Thread,
+    pub(super) postgres: Option<PostgresPort>,
     pub(crate) tasks: Tasks,
     pub(crate) threads: resp::Threads,
     _feed_thread: Option<feed::FeedThread>,
@@ -80,6 +82,7 @@ pub struct Ports {
     pub direct: Option<u16>,
     pub http: Option<u16>,
     pub metrics: Option<u16>,
+    pub postgres: Option<u16>,
     /// The gRPC port for other nodes.
     pub peer: Option<u16>,
 }
@@ -140,10 +143,22 @@ impl App {
             tracking::watch(&node.tracking);
             forebay_store::on_long_wait(stall::serve_others);
             node.pubsub.channels.expect_listeners(std::time::Instant::now());
+            let postgres = listeners.postgres.take();
             let mut app =
                 App::open(node, listeners, config.listeners.bind.main(), ports, tls.clone(), joining, background)
                     .await?;
-            super::certificates::watch(&app.engine.node().core, tls.as_ref(), access.tls.as_ref(), &mut app.tasks);
+            if let Some(listener) = postgres {
+                let engine = Arc::clone(&app.engine);
+                let counters = Arc::clone(engine.node().telemetry.postgres_port.get_or_init(Arc::default));
+                let links = move || crate::front::postgres::link(&engine);
+                app.postgres = Some(PostgresPort::start(config, listener, tls.clone(), counters, links)?);
+            }
+            super::certificates::watch(
+                &app.engine.node().telemetry.certificates,
+                tls.as_ref(),
+                access.tls.as_ref(),
+                &mut app.tasks,
+            );
             if let Some(users) = file_users {
                 let state = (Arc::clone(&app.engine), users);
                 app.tasks.keep(
@@ -190,7 +205,7 @@ impl App {
             accepting.spawn_on(resp::accept(listener, entry_port, engine, workers, closing.clone()), background);
         }
         let http = http::Thread::start(&engine, listeners.http, listeners.metrics, tls)?;
-        Ok(App { engine, accepting, closing, http, tasks, threads, _feed_thread, bind, ports })
+        Ok(App { engine, accepting, closing, http, postgres: None, tasks, threads, _feed_thread, bind, ports })
     }
 
     /// The engine, which runs the requests.
@@ -223,6 +238,7 @@ impl App {
             direct_port = self.ports.direct,
             http_port = self.ports.http,
             metrics_port = self.ports.metrics,
+            postgres_port = self.ports.postgres,
             threads = identity.worker_threads,
             groups = origin.as_ref().map(|origin| origin.groups().len()),
             "accepting connections"
@@ -241,6 +257,7 @@ impl Ports {
             direct: listeners.direct.as_ref().map(Listener::port),
             http: listeners.http.as_ref().map(Listener::port),
             metrics: listeners.metrics.as_ref().map(Listener::port),
+            postgres: listeners.postgres.as_ref().map(Listener::port),
             peer: listeners.cluster.as_ref().map(|cluster| cluster.peer.port()),
         }
     }
@@ -314,9 +331,9 @@ fn build(
         arrivals: Arc::default(),
         gates: Default::default(),
         packing: Arc::new(Packing::new(config.threads, config.packs_connections)),
-        // Each worker thread has its own statistics, and so has the HTTP thread.
+        // Each worker thread has its own statistics, and so have the HTTP thread and those of the Postgres port.
         telemetry: Telemetry::new(
-            config.threads + 1,
+            config.threads + 1 + config.postgres.as_ref().map_or(0, |_| config.threads),
             Table::get().size(),
             Logins::new(Arc::clone(&access.failed_logins)),
         ),

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dashmap::DashMap;
 use forebay_cluster::PeerTls;
 use forebay_platform::spawn_blocking;
 use forebay_tasks::Tasks;
 use tracing::{info, warn};
 
 use crate::base::certificate::CertificateExpiry;
-use crate::core::Core;
 use crate::front::tls::ClientTls;
 
 /// The time between two looks at the files. They are polled, because Kubernetes and most tools
@@ -23,18 +23,21 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two warnings about a certificate's expiry.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
+/// The expiry of each certificate, by its audience.
+type Expiries = DashMap<&'static str, CertificateExpiry>;
+
 /// Starts the tasks that watch the files. They end with `tasks`.
-pub(super) fn watch(core: &Arc<Core>, clients: Option<&ClientTls>, peers: Option<&PeerTls>, tasks: &mut Tasks) {
+pub(super) fn watch(expiries: &Arc<Expiries>, clients: Option<&ClientTls>, peers: Option<&PeerTls>, tasks: &mut Tasks) {
     if let Some(tls) = clients {
-        tasks.keep("certificates", &(Arc::clone(core), tls.clone()), |(core, tls)| {
-            follow(core, "clients", tls.paths(), move || {
+        tasks.keep("certificates", &(Arc::clone(expiries), tls.clone()), |(expiries, tls)| {
+            follow(expiries, "clients", tls.paths(), move || {
                 tls.reload().map_err(|diagnostics| diagnostics[0].as_log_line())
             })
         });
     }
     if let Some(tls) = peers {
-        tasks.keep("certificates", &(Arc::clone(core), tls.clone()), |(core, tls)| {
-            follow(core, "nodes", tls.paths(), move || tls.reload().map_err(|error| error.to_string()))
+        tasks.keep("certificates", &(Arc::clone(expiries), tls.clone()), |(expiries, tls)| {
+            follow(expiries, "nodes", tls.paths(), move || tls.reload().map_err(|error| error.to_string()))
         });
     }
 }
@@ -43,7 +46,7 @@ pub(super) fn watch(core: &Arc<Core>, clients: Option<&ClientTls>, peers: Option
 /// files. The first content is loaded, too, since it may have changed after the start has read it.
 /// The first of the `files` is the certificate.
 async fn follow(
-    core: Arc<Core>,
+    expiries: Arc<Expiries>,
     of: &'static str,
     files: Vec<PathBuf>,
     reload: impl Fn() -> Result<(), String> + Send + Sync + 'static,
@@ -64,7 +67,7 @@ async fn follow(
                         info!(of, "the certificates are reloaded");
                     }
                     if let Some(expiry) = expiry {
-                        core.telemetry.certificates.insert(of, expiry);
+                        expiries.insert(of, expiry);
                     }
                     warned = None;
                 }
@@ -73,13 +76,13 @@ async fn follow(
             tried = content;
         }
         previous = content;
-        warn_of_expiry(&core, of, &mut warned);
+        warn_of_expiry(&expiries, of, &mut warned);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn warn_of_expiry(core: &Core, of: &'static str, warned: &mut Option<Instant>) {
-    let problem = core.telemetry.certificates.get(of).and_then(|expiry| expiry.problem());
+fn warn_of_expiry(expiries: &Expiries, of: &'static str, warned: &mut Option<Instant>) {
+    let problem = expiries.get(of).and_then(|expiry| expiry.problem());
     if let Some(problem) = problem.filter(|_| warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)) {
         warn!(of, "{problem}; replace its file, which needs no restart");
         *warned = Some(Instant::now());

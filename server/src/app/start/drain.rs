@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use forebay_cluster::SLOT_COUNT;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::future::join;
 use tracing::{info, warn};
 
 use super::app::App;
@@ -66,7 +67,7 @@ impl App {
             let (node, began) = (self.node().clone(), Instant::now());
             node.gates.drain();
             tokio::select! {
-                () = leave::hand_over(&node, grace) => {}
+                ((), ()) = join(leave::hand_over(&node, grace), self.drain_postgres_port(grace)) => {}
                 () = hurry.clone() => {}
             }
             let leaves_all_keys = stall::is_on() || leave::leaves_all_keys(&node);
@@ -76,10 +77,18 @@ impl App {
         .boxed()
     }
 
+    /// Its transactions end while this node can still make their commits visible.
+    async fn drain_postgres_port(&self, grace: Duration) {
+        if let Some(postgres) = &self.postgres {
+            let _cut_at_the_end = tokio::time::timeout(grace, postgres.port.drain()).await;
+        }
+    }
+
     /// Like [`Self::drain`], but keeps the node's slots. Use this when the whole cluster ends.
     pub async fn end(mut self, grace: Duration, mut hurry: BoxFuture<'_, ()>) -> bool {
         let node = self.node().clone();
         node.gates.drain();
+        self.postgres = None;
         self.closing.cancel();
         while self.accepting.join_next().await.is_some() {}
         info!(connections = node.clients.len(), ?grace, "draining");
@@ -122,6 +131,7 @@ impl App {
     /// Stops the node as a crash would. It hands nothing over, and the other
     /// nodes have to notice its silence.
     pub(crate) async fn crash(mut self) {
+        self.postgres = None;
         self.closing.cancel();
         self.tasks.shutdown().await;
         schedule::cancel(&self.node().snapshots).await;

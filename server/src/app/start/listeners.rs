@@ -22,6 +22,7 @@ const OFFSET_STEP: u16 = 10;
 const OFFSETS_TRIED: u16 = 20;
 
 const PEER_FLAG: &str = "--peer-port";
+const POSTGRES_FLAG: &str = "--postgres-port";
 
 /// The listening sockets of a node.
 pub struct Listeners {
@@ -31,8 +32,16 @@ pub struct Listeners {
     pub direct: Option<Listener>,
     pub http: Option<Listener>,
     pub metrics: Option<Listener>,
+    pub postgres: Option<Listener>,
     /// For other nodes: requests, replication and Raft.
     pub cluster: Option<ClusterListeners>,
+}
+
+/// The listening sockets of a sidecar.
+pub(super) struct SidecarListeners {
+    pub(super) postgres: Listener,
+    pub(super) http: Option<Listener>,
+    pub(super) metrics: Option<Listener>,
 }
 
 /// The listening sockets for other nodes.
@@ -54,27 +63,45 @@ impl Listeners {
     /// # Errors
     /// Returns one error for all ports in use, and one for each other port that cannot be opened.
     pub fn bind(config: &Config) -> Result<Listeners, Vec<Diagnostic>> {
-        let mut failures = Vec::new();
-        let [open, direct, http, metrics, peer, raft] = ports(config).map(|(flag, port)| {
-            listen(flag, &config.listeners.bind, port?).map_err(|failure| failures.push(failure)).ok()
-        });
+        let [open, direct, http, metrics, postgres, peer, raft] = listen_on_all(config)?;
         let cluster = peer.zip(raft).map(|(peer, raft)| ClusterListeners { peer, raft });
-        if let Some(open) = open.filter(|_| failures.is_empty()) {
-            return Ok(Listeners { open, direct, http, metrics, cluster });
-        }
-        let (in_use, others): (Vec<_>, Vec<_>) =
-            failures.into_iter().partition(|failure| failure.error.kind() == io::ErrorKind::AddrInUse);
-        Err(diagnostic_of_ports_in_use(&in_use, config).into_iter().chain(others.iter().map(diagnostic)).collect())
+        Ok(Listeners { open: open.ok_or_else(Vec::new)?, direct, http, metrics, postgres, cluster })
     }
 }
 
-fn ports(config: &Config) -> [(&'static str, Option<u16>); 6] {
-    let (listeners, cluster) = (&config.listeners, config.role.member());
+impl SidecarListeners {
+    /// As [`Listeners::bind`].
+    pub(super) fn bind(config: &Config) -> Result<SidecarListeners, Vec<Diagnostic>> {
+        let [_, _, http, metrics, postgres, ..] = listen_on_all(config)?;
+        Ok(SidecarListeners { postgres: postgres.ok_or_else(Vec::new)?, http, metrics })
+    }
+}
+
+fn listen_on_all(config: &Config) -> Result<[Option<Listener>; 7], Vec<Diagnostic>> {
+    let mut failures = Vec::new();
+    let listeners = ports(config).map(|(flag, port)| {
+        let of_postgres = config.postgres.as_ref().filter(|_| flag == POSTGRES_FLAG).map(|postgres| &postgres.bind);
+        listen(flag, of_postgres.unwrap_or(&config.listeners.bind), port?)
+            .map_err(|failure| failures.push(failure))
+            .ok()
+    });
+    if failures.is_empty() {
+        return Ok(listeners);
+    }
+    let (in_use, others): (Vec<_>, Vec<_>) =
+        failures.into_iter().partition(|failure| failure.error.kind() == io::ErrorKind::AddrInUse);
+    Err(diagnostic_of_ports_in_use(&in_use, config).into_iter().chain(others.iter().map(diagnostic)).collect())
+}
+
+fn ports(config: &Config) -> [(&'static str, Option<u16>); 7] {
+    let is_sidecar = config.postgres.as_ref().is_some_and(|postgres| !postgres.cache.is_empty());
+    let (listeners, cluster) = (&config.listeners, config.role.member().filter(|_| !is_sidecar));
     [
-        ("--port", Some(listeners.port)),
-        ("--direct-port", listeners.direct_port),
+        ("--port", Some(listeners.port).filter(|_| !is_sidecar)),
+        ("--direct-port", listeners.direct_port.filter(|_| !is_sidecar)),
         ("--http-port", listeners.http_port),
         ("--metrics-port", listeners.metrics_port),
+        (POSTGRES_FLAG, config.postgres.as_ref().map(|postgres| postgres.port)),
         (PEER_FLAG, cluster.map(|cluster| cluster.peer_port)),
         ("--raft-port", cluster.map(|cluster| cluster.raft_port)),
     ]

@@ -93,6 +93,11 @@ impl Summary<'_> {
         let (redis, http) = if self.config.tls.is_some() { ("rediss", "https") } else { ("redis", "http") };
         let host = self.host();
         let mut parts = vec![format!("clients: {redis}://{}", address(&host, self.ports.open))];
+        let postgres = self.config.postgres.as_ref().zip(self.ports.postgres);
+        parts.extend(postgres.map(|(postgres, port)| match &postgres.socket {
+            Some(directory) => format!("applications: psql -h {} -p {port}", directory.display()),
+            None => format!("applications: postgres://{}", address("localhost", port)),
+        }));
         let http_host = self.config.http_hosts.first().unwrap_or(&host);
         parts.extend(self.ports.http.map(|port| format!("console: {http}://{}/", address(http_host, port))));
         let topology = self.node.topology.load();
@@ -105,7 +110,7 @@ impl Summary<'_> {
         if self.node.is_frontend() {
             "all keys of the cluster; its nodes load them and follow their changes".to_owned()
         } else if self.node.cache.learns_queries() && self.groups.is_empty() {
-            "the queries that adapters send; `forebay queries` lists them".to_owned()
+            "the queries of applications; `forebay queries` lists them".to_owned()
         } else if self.groups.is_empty() {
             "as a plain cache; to load keys from a database, give --origin URL --tables all".to_owned()
         } else {

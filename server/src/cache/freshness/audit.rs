@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::membership::groups::{Audited, AuditedGroups};
-use forebay_origin::{AuditConnection, Feed, Origin, Rules, Value, shown_key};
+use forebay_origin::{AuditConnection, Feed, Origin, Rules, Value, WireResult, shown_key};
 use forebay_store::{Key, Keyspace, Presence, UnixMillis};
 use tracing::warn;
 
@@ -84,7 +84,7 @@ impl<'n> Audit<'n> {
     async fn judge(&mut self, name: &Bytes, rules: &Rules, feed: Feed) -> Result<Verdict, String> {
         let key = self.cache.core.key_in_db0(name);
         let Some((filled_at, cached)) = self.read(&key) else { return Ok(Verdict::Gone) };
-        let loaded = self.load(name).await?;
+        let (cached, loaded) = (comparable(rules, cached), self.load(name, rules).await?);
         if loaded == cached {
             return Ok(Verdict::Fresh);
         }
@@ -97,7 +97,7 @@ impl<'n> Audit<'n> {
             return Ok(Verdict::Fresh);
         }
         let is_undefined = difference::may_be_order(query, cached.as_ref(), loaded.as_ref());
-        Ok(if is_undefined || self.load(name).await? != loaded { Verdict::Undefined } else { Verdict::Stale })
+        Ok(if is_undefined || self.load(name, rules).await? != loaded { Verdict::Undefined } else { Verdict::Stale })
     }
 
     /// ORMs add a LIMIT even where only one row can match. If it cuts no row, it explains no
@@ -109,8 +109,8 @@ impl<'n> Audit<'n> {
         }
     }
 
-    async fn load(&mut self, key: &Bytes) -> Result<Option<Value>, String> {
-        Ok(self.look.load(self.origin, key).await?.map(difference::normalized))
+    async fn load(&mut self, key: &Bytes, rules: &Rules) -> Result<Option<Value>, String> {
+        Ok(comparable(rules, self.look.load(self.origin, key).await?))
     }
 
     fn read(&self, key: &Key<'_>) -> Option<(UnixMillis, Option<Value>)> {
@@ -118,7 +118,7 @@ impl<'n> Audit<'n> {
         let filled_at = self.filled_at(&mut keyspace, key)?;
         let value = keyspace.peek(key).and_then(|entry| super::fill::copy_value(entry.value()));
         drop(keyspace);
-        Some((filled_at, value.map(difference::normalized)))
+        Some((filled_at, value))
     }
 
     /// False if the key has another entry by now, or none.
@@ -142,6 +142,16 @@ impl<'n> Audit<'n> {
             && keyspace.filled_by(key) == Some(self.origin.groups().rules_of(key.bytes())?.definition)
             && !self.cache.unfinished.is_pending(keyspace, key);
         keyspace.times(key).filled_at.filter(|_| is_served)
+    }
+}
+
+/// The form of a value that is the same for each load of the same rows.
+fn comparable(rules: &Rules, value: Option<Value>) -> Option<Value> {
+    match value? {
+        Value::String(result) if rules.group.profile.is_some() => {
+            Some(Value::String(WireResult::split(&result)?.to_json().into()))
+        }
+        value => Some(difference::normalized(value)),
     }
 }
 

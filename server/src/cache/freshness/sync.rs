@@ -32,7 +32,7 @@ use leader::wait_as_leader;
 pub use error::SyncError;
 pub(crate) use leader::suspendable;
 
-const SCOPES: [Scope; 3] = [Scope::AllFeeds, Scope::Only(Feed::Wal), Scope::Only(Feed::Notify)];
+const SCOPES: [Scope; 4] = [Scope::AllFeeds, Scope::Only(Feed::Wal), Scope::Only(Feed::Notify), Scope::Ports];
 
 /// The pause before the feed leader is looked for again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -45,6 +45,8 @@ const LONGEST_FOR_PEERS: Duration = Duration::from_secs(60);
 pub enum Scope {
     AllFeeds,
     Only(Feed),
+    /// All feeds that have barriers. A group that no such feed can follow is no error.
+    Ports,
 }
 
 /// Waits until the commits that the primary has acknowledged so far have taken effect.
@@ -52,13 +54,22 @@ pub enum Scope {
 /// # Errors
 /// When that is not certain within `limit`.
 pub async fn sync(cache: &Cache, scope: Scope, limit: Duration) -> Result<(), SyncError> {
+    sync_to(cache, scope, limit).await.map(drop)
+}
+
+/// As [`sync`]. For [`Scope::Ports`], it returns a [position](forebay_origin::Snapshot::position) up to
+/// which all commits have taken effect, or 0.
+///
+/// # Errors
+/// As for [`sync`].
+pub async fn sync_to(cache: &Cache, scope: Scope, limit: Duration) -> Result<u64, SyncError> {
     let mut has_leader = true;
     let attempts = async {
         loop {
             has_leader = true;
             match attempt(cache, scope).await {
                 Err(SyncError::NoLeader) => has_leader = false,
-                outcome => return outcome,
+                outcome => return outcome.map(Option::unwrap_or_default),
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -80,7 +91,7 @@ pub async fn answer(cache: &Cache, request: &[u8]) -> Vec<u8> {
     serde_json::to_vec(&outcome.unwrap_or(Err(SyncError::NoLeader))).unwrap_or_default()
 }
 
-async fn attempt(cache: &Cache, scope: Scope) -> Result<(), SyncError> {
+async fn attempt(cache: &Cache, scope: Scope) -> Result<Option<u64>, SyncError> {
     if !cache.core.is_frontend() {
         match wait_as_leader(cache, scope).await {
             Err(SyncError::NoLeader) => {}

@@ -90,7 +90,9 @@ impl Change {
         let has_removals = matches!(self, Change::Remove(_));
         match self {
             Change::Add(queries) => sources.learned.extend(queries.into_iter().filter_map(LearnedQuery::into_group)),
-            Change::Remove(texts) => sources.learned.retain(|group| !texts.contains(&group.load)),
+            Change::Remove(texts) => {
+                sources.learned.retain(|group| !texts.iter().any(|text| *text == group.definition()))
+            }
         }
         use_sources(cache, origin, &sources, has_removals).await.map_err(|diagnostics| one_line(&diagnostics[0]))
     }

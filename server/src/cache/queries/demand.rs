@@ -21,11 +21,11 @@ const MAX_QUERIES: usize = 2048;
 /// The most bytes of the texts in one report.
 const MAX_CANDIDATE_BYTES: usize = 1 << 20;
 
-/// After this many requests in a row with new keys, adapters offer the query less often.
+/// After this many requests in a row with new keys, clients offer the query less often.
 const FRUITLESS: u32 = 100;
 const FRUITLESS_PAUSE: Duration = Duration::from_secs(5);
 
-/// The longest pause of adapters. A migration or a restart can end a refusal early.
+/// The longest pause of clients. A migration or a restart can end a refusal early.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// A text that a client has sent.

@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use forebay_cluster::levels;
 use forebay_cluster::state::StateChange;
+use forebay_cluster::{Release, levels};
 use forebay_feed::{FeedState, FeedStatus};
-use forebay_origin::{Feed, LearnedQuery, MAX_GROUPS, Origin, QueryDigest, QueryText};
+use forebay_origin::{Feed, LearnedQuery, MAX_GROUPS, Origin, Profile, QueryDigest, QueryText};
 use tracing::{info, warn};
 
 use super::agreed::{self, Change};
@@ -75,7 +76,7 @@ pub(in crate::cache) async fn learn(cache: Arc<Cache>) -> Infallible {
         if obstacle.is_some() {
             tokio::time::sleep(SHARE_OF_TIME * LEAST_PAUSE).await;
         }
-        ticks.tick().await;
+        cache.queries.pause(&mut ticks).await;
     }
 }
 
@@ -98,7 +99,7 @@ impl Learner<'_> {
         if !leaving.is_empty() {
             return agree(self.cache, Change::Remove(leaving)).await;
         }
-        if self.waiting.is_some() || now < self.next_round() {
+        if self.waiting.is_some() || now < self.next_round() && !self.cache.queries.is_eager.load(Relaxed) {
             return Ok(());
         }
         let wanted = self.with_registry(|registry| {
@@ -131,8 +132,7 @@ impl Learner<'_> {
         let is_late = self.waiting.is_some_and(|(_, since)| now - since >= FEED_TIMEOUT);
         self.with_registry(|registry| {
             let state = |rules| if self.cache.is_answered(rules) { QueryState::Cached } else { QueryState::Admitted };
-            registry
-                .set_learned(groups.learned().map(|(digest, rules)| (digest, &*rules.group.load, state(rules))), now);
+            registry.set_learned(groups.learned().map(|(digest, rules)| (digest, &*rules.group, state(rules))), now);
             for (digest, rules) in lacking {
                 let late = || {
                     is_late.then(|| {
@@ -157,11 +157,11 @@ impl Learner<'_> {
     }
 
     async fn admit(&mut self, wanted: Vec<(QueryDigest, String)>) -> Result<(), String> {
-        if self.origin.feeds_paused().load(std::sync::atomic::Ordering::Relaxed) {
+        if self.origin.feeds_paused().load(Relaxed) {
             return Err("the change feeds are paused".to_owned());
         }
         let (began, surveys_before) = (Instant::now(), self.catalog_read_time());
-        self.cache.session_check().await?;
+        self.origin.check_login_of_queries().await.map_err(|error| error.to_string())?;
         let (feed, mut admitted) = (self.feed().await?, Vec::new());
         for (digest, sql) in wanted {
             let query = LearnedQuery::new(sql, feed);
@@ -184,10 +184,13 @@ impl Learner<'_> {
 
     /// Checks the text again, because another process has reported it. Then Postgres parses it.
     async fn examine(&self, digest: QueryDigest, query: &LearnedQuery) -> Result<(), String> {
-        let text = QueryText::parse(query.sql.as_bytes(), b"").map_err(|error| error.to_string())?;
-        let is_same = text.refusal.is_none() && text.sql == query.sql && QueryDigest::of(&text.sql) == digest;
-        let group =
-            query.clone().into_group().filter(|_| is_same).ok_or("a node has reported it in an unknown form")?;
+        let unknown = "a node has reported it in an unknown form";
+        let group = query.clone().into_group().ok_or(unknown)?;
+        let text = QueryText::parse(group.load.as_bytes(), b"").map_err(|error| error.to_string())?;
+        let is_valid = group.profile.as_ref().is_none_or(|profile| profile.is_valid()) && text.refusal.is_none();
+        if !is_valid || text.sql != group.load || QueryDigest::of(&group.definition()) != digest {
+            return Err(unknown.to_owned());
+        }
         self.origin.describe_query(&group).await.map_err(|error| format!("Postgres does not accept it: {error}"))
     }
 
@@ -226,7 +229,9 @@ async fn forget_all(cache: &Cache) -> Infallible {
 /// Returns when this node uses the change.
 async fn agree(cache: &Cache, change: Change) -> Result<(), String> {
     let Some(member) = cache.core.member() else { return change.apply_alone(cache).await };
-    raise_level(member).await?;
+    let has_profile = |query: &LearnedQuery| Profile::split(&query.sql).0.is_some();
+    let is_of_port = matches!(&change, Change::Add(queries) if queries.iter().any(has_profile));
+    raise_level(member, if is_of_port { levels::POSTGRES_PORT } else { levels::LEARNED_QUERIES }).await?;
     let facts = change.facts(&member.membership.state().borrow());
     let epoch = member.agree(StateChange::record(facts)).await.ok().flatten().ok_or("the cluster has no majority")?;
     let _never_closed = cache.core.changes.subscribe().wait_for(|applied| *applied >= epoch).await.is_ok();
@@ -234,8 +239,8 @@ async fn agree(cache: &Cache, change: Change) -> Result<(), String> {
 }
 
 /// A feed leader of an earlier release would not follow the queries.
-async fn raise_level(member: &LocalMember) -> Result<(), String> {
-    let (state, level) = (member.state(), levels::LEARNED_QUERIES);
+async fn raise_level(member: &LocalMember, level: Release) -> Result<(), String> {
+    let state = member.state();
     if state.level() >= level {
         return Ok(());
     }

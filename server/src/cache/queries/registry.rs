@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::groups::ListedQuery;
-use forebay_origin::QueryDigest;
+use forebay_origin::{Group, Profile, QueryDigest};
 use serde::{Deserialize, Serialize};
 
 pub(super) const NO_REPEATS: &str = "its parameters do not repeat";
@@ -78,6 +78,7 @@ pub(super) struct QueryRegistry {
 }
 
 struct Entry {
+    /// The query's definition, which may begin with a profile.
     sql: String,
     state: QueryState,
     /// Since the last admission or refusal.
@@ -108,14 +109,14 @@ impl QueryRegistry {
     /// Notes the queries that the cluster has. They include those of a former feed leader.
     pub(super) fn set_learned<'g>(
         &mut self,
-        learned: impl Iterator<Item = (QueryDigest, &'g str, QueryState)>,
+        learned: impl Iterator<Item = (QueryDigest, &'g Group, QueryState)>,
         now: Instant,
     ) {
         for entry in self.entries.values_mut() {
             entry.state = QueryState::Unknown;
         }
-        for (digest, sql, state) in learned {
-            let entry = self.entries.entry(digest).or_insert_with(|| Entry::new(sql.to_owned(), now));
+        for (digest, group, state) in learned {
+            let entry = self.entries.entry(digest).or_insert_with(|| Entry::new(group.definition().into_owned(), now));
             (entry.state, entry.repeats) = (state, 0);
         }
     }
@@ -267,7 +268,8 @@ impl Entry {
         };
         let Usage { misses, loads, load_us, .. } = self.total;
         let saved_ms = self.total.hits().saturating_mul(load_us / loads.max(1)) / 1000;
-        let (digest, sql, reason) = (digest.to_string(), self.sql.clone(), reason.map(str::to_owned));
+        let (digest, sql, reason) =
+            (digest.to_string(), Profile::split(&self.sql).1.to_owned(), reason.map(str::to_owned));
         ListedQuery { digest, sql, hits: self.total.hits(), misses, saved_ms, reason }
     }
 }

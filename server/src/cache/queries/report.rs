@@ -46,7 +46,7 @@ pub(in crate::cache) async fn send(cache: Arc<Cache>) -> Infallible {
     };
     let (mut ticks, mut reported, mut number) = (beat::every(REPORT_INTERVAL), HashMap::new(), 0_u64);
     loop {
-        ticks.tick().await;
+        cache.queries.pause(&mut ticks).await;
         number += 1;
         let candidates = cache.queries.demand.lock().take_candidates();
         let usage =

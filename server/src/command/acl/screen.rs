@@ -92,7 +92,7 @@ pub(crate) fn log_in(node: &Node, session: &mut Session, name: &[u8], password: 
 
 /// True for the node's own requests, and for parts of a request that was screened as a whole.
 fn is_exempt(session: &Session) -> bool {
-    session.caller.is_internal || session.caller.is_part
+    session.caller.is_internal || session.caller.is_part || session.caller.is_postgres_port
 }
 
 #[inline(never)]

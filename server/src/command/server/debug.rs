@@ -71,6 +71,7 @@ const SUBCOMMANDS: &[Subcommand] = &[
     takes("help", 2, 2, explain),
     takes("htstats", 3, 4, inspect::table_statistics),
     takes("htstats-key", 3, 4, inspect::table_statistics_of_key),
+    takes("learn-at-first-sight", 2, 2, learn_at_first_sight),
     takes("listpack", 3, 3, inspect::listpack),
     takes("log", 3, 3, log),
     takes("object", 3, 4, inspect::object),
@@ -114,6 +115,7 @@ fn explain(call: &mut Call<'_>) -> Result<Flow, CommandError> {
             ("GUARD <name> <0|1>", "Switch off (0), or on (1), a mechanism that prevents outdated replies."),
             ("HTSTATS <dbid>", "Return the number of keys in a database, and how many of them expire."),
             ("HTSTATS-KEY <key>", "Return the number of fields in the hash table of the key."),
+            ("LEARN-AT-FIRST-SIGHT", "Make the Postgres port wait until each new query is cached or refused."),
             ("LISTPACK <key>", "Check that the value of the key has the encoding listpack."),
             ("LOG <message>", "Write the message to the log."),
             ("OBJECT <key>", "Return how the value of the key is stored."),
@@ -172,6 +174,12 @@ fn fail(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let times =
         u32::try_from(call.integer(3)?).map_err(|_| CommandError::text("ERR the number of times is out of range"))?;
     forebay_tasks::inject(name, times);
+    call.reply_ok()
+}
+
+/// Test suites run most statements only once.
+fn learn_at_first_sight(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    call.node.cache.queries.is_eager.store(true, std::sync::atomic::Ordering::Relaxed);
     call.reply_ok()
 }
 

@@ -25,7 +25,7 @@ impl Engine {
             AsyncAction::Everywhere(merge) => Box::pin(self.everywhere(session, args, reply, merge, retries)).await,
             AsyncAction::RepeatFlush => Box::pin(self.repeat_flush(session, args, reply, retries)).await,
             AsyncAction::Sync(limit) => Box::pin(self.sync(session, limit, reply)).await,
-            AsyncAction::SessionCheck => Box::pin(self.session_check(reply)).await,
+            AsyncAction::Port(request) => Box::pin(self.serve_port(session, request, args, reply)).await,
             AsyncAction::ListQueries => Box::pin(self.list_queries(reply)).await,
             AsyncAction::AtMember => Box::pin(self.ask_a_member(session, args, reply, retries)).await,
             AsyncAction::ShareClasses(classes) => Box::pin(self.share_classes(session, classes, reply, retries)).await,

@@ -3,16 +3,18 @@
 //!
 //! Such a read waits at the node that answers it, which is the owner or a replica. Requests that have
 //! arrived together share one wait, because it began after all of them were sent. If the wait fails,
-//! the owner drops the entries of the request's keys, and loads them from the primary.
+//! the owner drops the entries of the request's keys, and loads them from the primary. During a
+//! [bypass](crate::cache::freshness::bypass), it does so for all groups with barriers, and without a wait.
 
 use std::time::Duration;
 
-use forebay_origin::{Feed, Group, Groups, KeyKind, Reads};
+use forebay_origin::{Feed, Group, Groups, KeyKind};
 use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Key;
 
 use crate::base::error::CommandError;
-use crate::cache::freshness::sync::{Scope, SyncError, sync};
+use crate::cache::Cache;
+use crate::cache::freshness::sync::{Scope, SyncError, sync, sync_to};
 use crate::command::session::{EntryPort, Replies, Session};
 use crate::engine::commands::transaction::content_of;
 use crate::engine::remote::retries::RetryBudget;
@@ -29,18 +31,8 @@ impl Engine {
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
         let deadline = tokio::time::Instant::now() + limit;
-        match sync(&self.node.cache, Scope::AllFeeds, limit).await {
-            Err(idle @ SyncError::NothingCached { epoch }) => {
-                let mut retries = RetryBudget::new(EntryPort::Open);
-                let reaching = self.await_epoch_everywhere(session, epoch, reply, &mut retries);
-                tokio::time::timeout_at(deadline, reaching)
-                    .await
-                    .ok()
-                    .and_then(Result::ok)
-                    .ok_or_else(|| idle.to_string())?;
-            }
-            synced => synced.map_err(|error| error.to_string())?,
-        }
+        let synced = sync_to(&self.node.cache, Scope::AllFeeds, limit).await;
+        self.conclude_sync(session, synced, deadline, reply).await?;
         if session.tracks.is_some() {
             tracking::drain(&self.node.tracking, &session.client).await;
             // A reply that the client does not want is removed with all that was written for it.
@@ -50,6 +42,23 @@ impl Engine {
         }
         reply.ok();
         Ok(())
+    }
+
+    /// The position of a wait for commits. If nothing is cached, it waits until all nodes know that.
+    pub(super) async fn conclude_sync(
+        &self,
+        session: &mut Session,
+        synced: Result<u64, SyncError>,
+        deadline: tokio::time::Instant,
+        reply: &Reply,
+    ) -> Result<u64, CommandError> {
+        let Err(idle @ SyncError::NothingCached { epoch }) = &synced else {
+            return Ok(synced.map_err(|error| error.to_string())?);
+        };
+        let mut retries = RetryBudget::new(EntryPort::Open);
+        let reaching = self.await_epoch_everywhere(session, *epoch, reply, &mut retries);
+        tokio::time::timeout_at(deadline, reaching).await.ok().and_then(Result::ok).ok_or_else(|| idle.to_string())?;
+        Ok(0)
     }
 
     /// True if the request must wait for commits before it may use the entries of its keys.
@@ -65,7 +74,9 @@ impl Engine {
             return false;
         }
         let groups = origin.groups();
-        keys.iter().filter_map(|key| current_group(&groups, key)).any(|(_, feed)| !session.commits.is_synced(feed))
+        keys.iter()
+            .filter_map(|key| current_group(&self.node.cache, &groups, key))
+            .any(|(_, feed)| !session.commits.is_synced(feed))
     }
 
     /// Makes sure that the entries of the request's keys lack no commit.
@@ -82,7 +93,7 @@ impl Engine {
         let (groups, keys) = (origin.groups(), self.keys_with(session.db, args, &further).unwrap_or_default());
         let mut doubtful: Vec<&[u8]> = Vec::new();
         for feed in [Feed::Wal, Feed::Notify] {
-            let of_feed = current_keys(&groups, &keys, feed);
+            let of_feed = current_keys(&self.node.cache, &groups, &keys, feed);
             if of_feed.is_empty() {
                 continue;
             }
@@ -106,6 +117,7 @@ impl Engine {
     async fn sync_once(&self, session: &mut Session, feed: Feed, limit: Duration) -> Synced {
         let is_synced = match session.commits.outcome(feed) {
             Some(is_synced) => is_synced,
+            None if self.node.cache.freshness.bypass.is_on() => false,
             None => match sync(&self.node.cache, Scope::Only(feed), limit).await {
                 Err(SyncError::Unfollowed { groups, .. }) => return Synced::Except(groups),
                 outcome => session.commits.note(feed, outcome.is_ok()),
@@ -140,17 +152,17 @@ enum Synced {
 #[inline]
 pub(in crate::engine) fn is_current(node: &Node, key: &Key<'_>) -> bool {
     node.cache.has_current_reads()
-        && node.cache.origin.as_ref().is_some_and(|origin| current_group(&origin.groups(), key).is_some())
+        && node.cache.origin.as_ref().is_some_and(|origin| current_group(&node.cache, &origin.groups(), key).is_some())
 }
 
 /// The keys whose groups have `reads = "current"` and this feed, each with its group.
-fn current_keys<'k, 'g>(groups: &'g Groups, keys: &[Key<'k>], feed: Feed) -> Vec<(&'k [u8], &'g Group)> {
-    let current = keys.iter().filter_map(|key| Some((key.bytes(), current_group(groups, key)?)));
+fn current_keys<'k, 'g>(cache: &Cache, groups: &'g Groups, keys: &[Key<'k>], feed: Feed) -> Vec<(&'k [u8], &'g Group)> {
+    let current = keys.iter().filter_map(|key| Some((key.bytes(), current_group(cache, groups, key)?)));
     current.filter(|(_, (_, own))| *own == feed).map(|(key, (group, _))| (key, group)).collect()
 }
 
 /// The key's group and its feed, if the group has `reads = "current"`.
-fn current_group<'g>(groups: &'g Groups, key: &Key<'_>) -> Option<(&'g Group, Feed)> {
+fn current_group<'g>(cache: &Cache, groups: &'g Groups, key: &Key<'_>) -> Option<(&'g Group, Feed)> {
     let group = &*groups.classify(key.bytes()).filter(|(_, kind)| *kind != KeyKind::Own)?.0.group;
-    Some((group, group.change_feed().filter(|_| group.reads == Reads::Current)?))
+    Some((group, group.change_feed().filter(|_| cache.needs_current_reads(group))?))
 }

@@ -1,14 +1,21 @@
-//! Runs `FOREBAY.QUERY` as a read of the query's key. After a wait, the request runs again from its own
+//! Runs `FOREBAY.PORT`, and `FOREBAY.QUERY` as a read of the query's key. After a wait, the request runs again from its own
 //! arguments, and finds the same key.
 
-use forebay_resp::Reply;
+use std::time::Duration;
+
+use forebay_resp::{Args, Reply};
 
 use crate::base::error::CommandError;
+use crate::cache::freshness::bypass;
 use crate::cache::freshness::fill::LoadResult;
+use crate::cache::freshness::sync::{Scope, sync_to};
 use crate::cache::queries::report;
-use crate::command::query::{self, QueryRequest};
+use crate::command::query::{self, PortRequest, QueryRequest};
 use crate::command::session::Session;
 use crate::engine::{Engine, FirstRun, Request, Step};
+
+/// The time limit of a barrier for a port's reads. They go to Postgres long before.
+const PORT_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Engine {
     pub(in crate::engine) fn run_query(
@@ -22,20 +29,63 @@ impl Engine {
             return Err(CommandError::text("ERR FOREBAY.QUERY needs database 0: leave the number out of the URL"));
         }
         let Some(query) = QueryRequest::read(request.args, reply)? else { return Ok(Step::Done) };
-        let (keys, turn) = ([self.key(0, query.key())], FirstRun { is_in_pipeline: false, ..request.turn });
-        query.with_args(|args| {
-            let read =
-                Request { command: self.resolved(args), args, keys: Ok(&keys), topology: request.topology, turn };
-            self.run_on_keys(session, &read, reply, load_results)
+        query.with_args(|args| self.run_rows(session, request, args, reply, load_results))
+    }
+
+    pub(in crate::engine) fn run_port_read(
+        &self,
+        session: &mut Session,
+        request: &Request<'_>,
+        reply: &mut Reply,
+        load_results: &[LoadResult],
+    ) -> Result<Step, CommandError> {
+        if session.db != 0 {
+            return Err(CommandError::text("ERR FOREBAY.PORT needs database 0"));
+        }
+        let is_of_node = session.caller.is_postgres_port;
+        query::with_port_args(request.args, is_of_node, |args| {
+            self.run_rows(session, request, args, reply, load_results)
         })
     }
 
-    /// Runs `FOREBAY.SESSION`.
-    pub(in crate::engine) async fn session_check(&self, reply: &mut Reply) -> Result<(), CommandError> {
-        let check =
-            self.node.cache.session_check().await.map_err(|reason| format!("ERR no query is cached: {reason}"))?;
-        reply.bulk(check.as_bytes());
-        Ok(())
+    /// Runs `FOREBAY.ROWS` with these arguments, in place of the request.
+    #[inline]
+    fn run_rows(
+        &self,
+        session: &mut Session,
+        request: &Request<'_>,
+        args: Args<'_>,
+        reply: &mut Reply,
+        load_results: &[LoadResult],
+    ) -> Result<Step, CommandError> {
+        let keys = [self.key(0, args.get(1).unwrap_or_default())];
+        let turn = FirstRun { is_in_pipeline: false, ..request.turn };
+        let read = Request { command: self.resolved(args), args, keys: Ok(&keys), topology: request.topology, turn };
+        self.run_on_keys(session, &read, reply, load_results)
+    }
+
+    /// Runs the requests of `FOREBAY.PORT` that wait.
+    pub(in crate::engine) async fn serve_port(
+        &self,
+        session: &mut Session,
+        request: PortRequest,
+        args: Args<'_>,
+        reply: &mut Reply,
+    ) -> Result<(), CommandError> {
+        let (cache, deadline) = (&self.node.cache, tokio::time::Instant::now() + PORT_SYNC_TIMEOUT);
+        let error = |reason| format!("ERR {reason}");
+        cache.check_release_for_ports().map_err(error)?;
+        let synced = match request {
+            PortRequest::Sync => sync_to(cache, Scope::Ports, PORT_SYNC_TIMEOUT).await,
+            PortRequest::Commit => bypass::commit(cache).await,
+            PortRequest::Facts => {
+                let (known, is_urgent) = (args.get(2).unwrap_or_default(), args.get(3) == Some(b"NOW"));
+                let facts = cache.port_facts(known, is_urgent).await.map_err(error)?;
+                return Ok(reply.bulk(&serde_json::to_vec(&facts).unwrap_or_default()));
+            }
+        };
+        let position = self.conclude_sync(session, synced, deadline, reply).await?;
+        Ok(reply.integer(position as i64))
     }
 
     /// Runs `FOREBAY.QUERIES`.

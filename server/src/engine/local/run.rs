@@ -114,6 +114,7 @@ impl Engine {
             Flow::Continue | Flow::Sleep(_) | Flow::Transcripts => Ok(Step::Done),
             Flow::Close => Ok(Step::Close),
             Flow::Transaction => self.exec_here(session, request.topology, reply, load_results),
+            Flow::PortRead => self.run_port_read(session, request, reply, load_results),
             Flow::Query => self.run_query(session, request, reply, load_results),
             Flow::AsyncAction(action) => Ok(Step::Wait(Wait::AsyncAction(action))),
             Flow::Scripts => Ok(Step::Wait(Wait::Scripts)),

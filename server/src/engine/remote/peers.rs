@@ -17,6 +17,7 @@ use super::replica_host::ReplicationHost;
 use super::retries::RetryBudget;
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::freshness::audit::verify;
+use crate::cache::freshness::bypass;
 use crate::cache::freshness::{meter, sync, watermark};
 use crate::cache::queries;
 use crate::command::call::command::Command;
@@ -115,6 +116,10 @@ impl PeerRequests {
             // This answer must not wait for another thread.
             PeerTopic::Sync if request[..] == watermark::QUESTION => {
                 return answer.send(&watermark::answer(&node.cache));
+            }
+            PeerTopic::Sync if is_member && request[..] == bypass::REQUEST => {
+                node.cache.freshness.bypass.begin();
+                return answer.send(&[]);
             }
             _ => {}
         }

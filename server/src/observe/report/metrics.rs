@@ -3,11 +3,13 @@
 
 mod cluster;
 mod families;
+mod postgres_port;
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_feed::{FeedState, FeedStatus};
 use forebay_origin::{BATCH_SIZE_BOUNDS, BreakerState, Feed, GroupStatus, OriginStatus, TargetRole, TargetStatus};
+use forebay_port::PortCounters;
 use prometheus::proto::{Histogram, LabelPair};
 use prometheus::{Encoder, TextEncoder};
 
@@ -51,6 +53,23 @@ pub fn render(node: &Node) -> prometheus::Result<Vec<u8>> {
         groups(&status.groups, &mut families);
         targets(&status, &mut families);
     }
+    if let Some(counters) = node.telemetry.postgres_port.get() {
+        postgres_port::collect(counters, &mut families);
+    }
+    encoded(&families)
+}
+
+/// All metrics of a sidecar.
+///
+/// # Errors
+/// As for [`render`].
+pub fn render_sidecar(counters: &PortCounters) -> prometheus::Result<Vec<u8>> {
+    let mut families = Families(Vec::new());
+    postgres_port::collect(counters, &mut families);
+    encoded(&families)
+}
+
+fn encoded(families: &Families) -> prometheus::Result<Vec<u8>> {
     let mut text = Vec::new();
     TextEncoder::new().encode(&families.0, &mut text)?;
     Ok(text)

@@ -57,7 +57,11 @@ pub(super) struct Listening {
 /// The event for the moment when the feed has caught up.
 enum CaughtUp {
     /// With the time of its start.
-    Barrier(u64, Instant),
+    Barrier {
+        number: u64,
+        began: Instant,
+        position: u64,
+    },
     Mark(Instant),
 }
 
@@ -151,7 +155,7 @@ impl Listener {
         } else if let Some((_, caught)) = listening.awaited.take_if(|(own, _)| own == payload) {
             self.collector.send(&self.context).await?;
             // A check sends no mark while a barrier waits, and barriers can follow each other without a pause.
-            if let CaughtUp::Barrier(_, began) = caught {
+            if let CaughtUp::Barrier { began, .. } = caught {
                 self.announce(CaughtUp::Mark(began), None).await?;
             }
             self.announce(caught, None).await?;
@@ -211,7 +215,8 @@ impl Listener {
         if listening.reader.as_ref().is_some_and(|reader| !reader.covers(&now)) {
             self.poll(listening).await?;
         }
-        self.catch_up(listening, now, CaughtUp::Barrier(number, began)).await
+        let position = now.position();
+        self.catch_up(listening, now, CaughtUp::Barrier { number, began, position }).await
     }
 
     /// Reports the gaps of the commits that `now` sees, and sends `caught` after their notifications.
@@ -245,8 +250,8 @@ impl Listener {
     async fn announce(&mut self, caught: CaughtUp, refusal: Option<SessionError>) -> Result<(), End> {
         let room = self.context.room_in_time(0).await?;
         match (caught, refusal) {
-            (CaughtUp::Barrier(number, _), refusal) => {
-                room.send(FeedEvent::Barrier(self.context.barriers.answer(number, refusal)))
+            (CaughtUp::Barrier { number, position, .. }, refusal) => {
+                room.send(FeedEvent::Barrier(self.context.barriers.answer(number, position, refusal)))
             }
             (CaughtUp::Mark(_), Some(refusal)) => return Err(refusal.into()),
             (CaughtUp::Mark(at), None) => self.context.send_mark(room, at),

@@ -34,6 +34,8 @@ const END_OF_LOG: &str = "
 /// A barrier that waits for the stream.
 pub(super) struct AwaitedBarrier {
     pub(super) number: u64,
+    /// That of the snapshot at its start.
+    pub(super) position: u64,
     /// The position that the stream must reach.
     pub(super) behind: FeedPosition,
     pub(super) refusal: Option<SessionError>,
@@ -43,7 +45,8 @@ impl Follower {
     /// Finds the barrier's position, and reports the gaps of commits before it.
     pub(super) async fn begin_barrier(&mut self, stream: &mut Stream, number: u64) -> Result<(), End> {
         let mut probe = self.context.ask(stream.checks.catalog.probe(&mut stream.control)).await?;
-        let mut barrier = AwaitedBarrier { number, behind: FeedPosition::default(), refusal: None };
+        let position = probe.snapshot.position();
+        let mut barrier = AwaitedBarrier { number, position, behind: FeedPosition::default(), refusal: None };
         if !stream.synced.as_ref().is_some_and(|synced| synced.covers(&probe.snapshot)) {
             let others = self.context.ask(stream.checks.catalog.others_query(&mut stream.control)).await?;
             match self.context.ask(ask(&mut stream.control, &others)).await {

@@ -218,9 +218,9 @@ impl Follower {
             room.send(FeedEvent::Change(change));
             stream.last_received = Instant::now();
         } else if stream.has_reached_barrier()
-            && let Some(AwaitedBarrier { number, refusal, .. }) = stream.barrier.take()
+            && let Some(AwaitedBarrier { number, position, refusal, .. }) = stream.barrier.take()
         {
-            room.send(FeedEvent::Barrier(self.context.barriers.answer(number, refusal)));
+            room.send(FeedEvent::Barrier(self.context.barriers.answer(number, position, refusal)));
         } else if let Some(at) = stream.marks.take(stream.progress.read()) {
             self.context.send_mark(room, at);
         } else if std::mem::take(&mut self.has_new_memory) {

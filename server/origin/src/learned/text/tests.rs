@@ -9,7 +9,7 @@ fn comments_and_blanks_go_and_types_become_casts() {
     let text =
         parse("/* trace */ SELECT a,\n\tb -/**/-1 FROM t -- why\nWHERE a = $2 AND c = '  x' AND d = $1 ;", "1007,25");
     assert_eq!(text.sql, "SELECT a, b - -1 FROM t WHERE a = ($2::text) AND c = '  x' AND d = ($1::int4[])");
-    assert_eq!((text.refusal, text.effect), (None, SqlEffect::Read));
+    assert_eq!(text.refusal, None);
     assert_eq!(parse(&text.sql, ""), text);
 }
 
@@ -34,6 +34,8 @@ fn lists_of_parameters_are_folded() {
         ("a IN ($1::char(2))", "", "a IN ($1::char(2))", ""),
         ("a IN ($1::int, $2)", "", "a IN ($1::int, $2)", ""),
         ("a IN ($1, $2)", "23,1700", "a IN (($1::int4), ($2::numeric))", ""),
+        ("a IN ($1, $2)", "1700,1700", "a IN (($1::numeric), ($2::numeric))", ""),
+        ("a IN ($1::float8, $2::float8)", "", "a IN ($1::float8, $2::float8)", ""),
         ("a IN ($1, $2)", "0,23", "a IN ($1, ($2::int4))", ""),
         ("a IN (SELECT $1 AS b)", "", "a IN (SELECT $1 AS b)", ""),
     ] {

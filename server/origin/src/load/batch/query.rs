@@ -224,8 +224,9 @@ impl Loader {
         for (&index, result) in query.part.iter().zip(results.keys.drain(..)) {
             match result {
                 Ok(Found { snapshot: None, is_unfit: true, .. }) => self.answer_absent(query, index),
-                Ok(Found { value, snapshot, is_unfit }) => {
-                    let value = self.group.finish(&plan, value, is_unfit);
+                Ok(found) => {
+                    let snapshot = found.snapshot.clone();
+                    let value = self.group.finish(&plan, found);
                     let is_other_spelling = plan.is_other_spelling(query.batch.key(index));
                     self.answer(
                         query.batch,

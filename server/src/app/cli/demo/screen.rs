@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn suggested_commands_name_the_address_on_which_the_nodes_listen() {
-        let ports = Ports { open: 1, direct: None, http: Some(2), metrics: None, peer: Some(3) };
+        let ports = Ports { open: 1, direct: None, http: Some(2), metrics: None, peer: Some(3), postgres: None };
         let commands = |bind: &str| {
             let host = host_of(bind.parse().unwrap());
             suggestions(host, ports, Path::new("cities.sqlite")).join("\n")

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// feed leader sends the value to other nodes as JSON, so the names must stay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum SyncError {
-    #[error("ERR no group has invalidated_by, so no feed reports the database's commits; adapters need --queries")]
+    #[error("ERR no group has invalidated_by, so no feed reports the database's commits")]
     NoFeed,
     /// The cluster learns queries, but has had nothing to follow at this epoch. The commits have taken effect
     /// when all nodes have reached it.

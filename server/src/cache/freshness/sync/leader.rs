@@ -1,6 +1,7 @@
 //! The feed leader's part of a wait for commits.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::levels;
@@ -13,12 +14,12 @@ use crate::cache::Cache;
 use crate::cache::freshness::epoch;
 use crate::core::member::level::require_release;
 
-/// Waits for the barriers of the feeds. The caller sets a time limit.
+/// Waits for the barriers of the feeds. The caller sets a time limit. Only [`Scope::Ports`] gets a position.
 ///
 /// # Errors
 /// [`SyncError::NoLeader`] if this node is not the feed leader. Errors that follow from the groups
 /// come first, so that any member can report them.
-pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<(), SyncError> {
+pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<Option<u64>, SyncError> {
     await_agreed_groups(cache).await?;
     if cache.queries.are_lacking() {
         return Err(SyncError::NoLeader);
@@ -29,31 +30,46 @@ pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<(), Sy
         epoch::catch_up(cache).await;
     }
     let (groups, epoch) = (origin.groups(), cache.core.topology.load().epoch());
-    let user_of =
-        |feed| groups.answered_user_of(feed).filter(|_| scope == Scope::AllFeeds || scope == Scope::Only(feed));
+    let is_wanted = |feed| match scope {
+        Scope::AllFeeds => true,
+        Scope::Only(only) => feed == only,
+        Scope::Ports => feed != Feed::Kafka,
+    };
+    let user_of = |feed| groups.answered_user_of(feed).filter(|_| is_wanted(feed));
     if let Some(group) = user_of(Feed::Kafka) {
         return Err(SyncError::Kafka { group: group.name.clone() });
     }
     if user_of(Feed::Wal).or(user_of(Feed::Notify)).is_none() {
         let has_nothing = cache.learns_queries() && scope == Scope::AllFeeds && groups.tables_without_feed().is_empty();
-        return Err(if has_nothing { SyncError::NothingCached { epoch } } else { SyncError::NoFeed });
+        return Err(if has_nothing || scope == Scope::Ports {
+            SyncError::NothingCached { epoch }
+        } else {
+            SyncError::NoFeed
+        });
     }
+    let position = AtomicU64::new(u64::MAX);
     let barrier = async |feed| match (user_of(feed), scope) {
         (None, _) => Ok(()),
-        (Some(_), Scope::AllFeeds) => await_or_suspend(cache, feed).await,
-        (Some(_), Scope::Only(_)) => await_barriers(cache, feed).await,
+        (Some(_), Scope::AllFeeds | Scope::Ports) => await_or_suspend(cache, feed, &position).await,
+        (Some(_), Scope::Only(_)) => await_barriers(cache, feed, &position).await,
     };
     match join(barrier(Feed::Wal), barrier(Feed::Notify)).await {
         // This error says that the commits have taken effect in all other groups.
         (Err(SyncError::Unfollowed { .. }), Err(error)) if !matches!(error, SyncError::Unfollowed { .. }) => {
             return Err(error);
         }
-        (of_log, of_triggers) => of_log.and(of_triggers)?,
+        (of_log, of_triggers) => match of_log.and(of_triggers) {
+            Err(SyncError::Unfollowed { .. }) if scope == Scope::Ports => {}
+            outcome => outcome?,
+        },
+    }
+    if scope == Scope::Ports {
+        return Ok(Some(position.into_inner()).filter(|position| *position < u64::MAX));
     }
     let groups = if scope == Scope::AllFeeds { groups.tables_without_feed().to_vec() } else { Vec::new() };
     let reason = "the role may use neither the write-ahead log nor triggers there; `forebay check` says why, and a `-` in \
                   --tables leaves a table out";
-    if groups.is_empty() { Ok(()) } else { Err(SyncError::Unfollowed { groups, reason: reason.to_owned() }) }
+    if groups.is_empty() { Ok(None) } else { Err(SyncError::Unfollowed { groups, reason: reason.to_owned() }) }
 }
 
 /// Other nodes may already load the keys of a new group. So its feed must know it, too.
@@ -65,10 +81,10 @@ async fn await_agreed_groups(cache: &Cache) -> Result<(), SyncError> {
 }
 
 /// As [`await_barriers`], but has broken groups suspended instead of failing for them.
-async fn await_or_suspend(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
+async fn await_or_suspend(cache: &Cache, feed: Feed, position: &AtomicU64) -> Result<(), SyncError> {
     loop {
         let before = suspended(cache);
-        let outcome = await_barriers(cache, feed).await;
+        let outcome = await_barriers(cache, feed, position).await;
         let groups: BTreeSet<String> = match (&outcome, &cache.origin) {
             (Err(SyncError::Unfollowed { groups, .. }), _) => groups.iter().cloned().collect(),
             // The next attempt needs no barrier of this feed for them.
@@ -133,12 +149,17 @@ pub(crate) fn suspendable(cache: &Cache, feed: Feed) -> BTreeSet<String> {
 
 /// A commit after the barrier can hide keys from a reverse query before it, by changing a link. The
 /// next barrier covers that commit. Its own reverse query has fewer joins, so the repetitions end.
-async fn await_barriers(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
+///
+/// It lowers `position` to that of its first barrier.
+async fn await_barriers(cache: &Cache, feed: Feed, position: &AtomicU64) -> Result<(), SyncError> {
     let (counts, mut repetitions) = (&cache.freshness.counts, 0);
     loop {
         let before = counts.lookups.load(Relaxed);
         let outcome = await_barrier(cache, feed).await;
         let is_passed = matches!(outcome, Ok(()) | Err(SyncError::Unfollowed { .. }));
+        if is_passed {
+            position.fetch_min(cache.freshness.view_of(feed).map_or(0, |view| view.position()), Relaxed);
+        }
         if !is_passed || counts.lookups.load(Relaxed) == before || repetitions >= counts.most_joins.load(Relaxed) {
             return outcome;
         }

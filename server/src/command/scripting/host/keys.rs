@@ -1,7 +1,7 @@
 //! The keys of a script's commands. The engine has prepared only the declared ones.
 
 use bytes::Bytes;
-use forebay_origin::{Reads, shown_key};
+use forebay_origin::shown_key;
 use forebay_resp::Args;
 use forebay_store::{Key, Presence};
 
@@ -108,10 +108,9 @@ impl ScriptHost<'_, '_> {
     }
 
     fn must_be_current(&self, key: &Key<'_>) -> bool {
-        let groups =
-            self.node.cache.origin.as_ref().filter(|origin| origin.has_current_reads()).map(|origin| origin.groups());
-        groups
-            .is_some_and(|groups| groups.rules_of(key.bytes()).is_some_and(|rules| rules.group.reads == Reads::Current))
+        let cache = &self.node.cache;
+        let groups = cache.has_current_reads().then(|| cache.served_groups()).flatten();
+        groups.is_some_and(|groups| groups.rules_of(key.bytes()).is_some_and(|it| cache.needs_current_reads(&it.group)))
     }
 
     fn restart_with(&mut self, key: &Key<'_>) -> CommandError {

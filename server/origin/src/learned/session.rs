@@ -1,0 +1,138 @@
+//! The query by which the Postgres port learns the facts of a client's connection.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use super::profile::Profile;
+use crate::sql::quoting::quoted_name;
+
+/// The settings that change results, or how Postgres prints them.
+const SETTINGS: [&str; 18] = [
+    "DateStyle",
+    "IntervalStyle",
+    "TimeZone",
+    "array_nulls",
+    "bytea_output",
+    "default_text_search_config",
+    "extra_float_digits",
+    "gin_fuzzy_search_limit",
+    "lc_monetary",
+    "lc_numeric",
+    "lc_time",
+    "quote_all_identifiers",
+    "search_path",
+    "standard_conforming_strings",
+    "timezone_abbreviations",
+    "transform_null_equals",
+    "xmlbinary",
+    "xmloption",
+];
+
+/// The same for common extensions, with their defaults. A session lacks them until it loads the extension.
+const OF_EXTENSIONS: [(&str, &str); 7] = [
+    ("hnsw.ef_search", "40"),
+    ("hnsw.iterative_scan", "off"),
+    ("ivfflat.iterative_scan", "off"),
+    ("ivfflat.probes", "1"),
+    ("pg_trgm.similarity_threshold", "0.3"),
+    ("pg_trgm.strict_word_similarity_threshold", "0.5"),
+    ("pg_trgm.word_similarity_threshold", "0.6"),
+];
+
+/// Tells a database from all others, also from its copies and standbys.
+pub(crate) const IDENTITY: &str = "pg_catalog.concat(pg_catalog.current_database(), ' ', \
+    pg_catalog.encode(pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex'))";
+
+pub(crate) const SCHEMAS: &str = "pg_catalog.to_json(pg_catalog.current_schemas(false))::text";
+
+const HAS_TEMPORARY_OBJECTS: &str = "pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) '0' AND EXISTS (\
+    SELECT FROM pg_catalog.pg_depend WHERE refclassid OPERATOR(pg_catalog.=) '2615' \
+    AND refobjid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())";
+
+/// It runs under the client's search path, so it names the schema of everything. Otherwise a client
+/// could forge its role.
+static QUERY: LazyLock<String> = LazyLock::new(|| {
+    let setting = |name: &str| format!("pg_catalog.current_setting('{name}', true)");
+    let seconds = |name| format!("pg_catalog.date_part('epoch', {}::pg_catalog.interval)", setting(name));
+    let levels = ["default_transaction_isolation", "transaction_isolation"].map(setting).join(", ");
+    let timeouts = ["idle_in_transaction_session_timeout", "idle_session_timeout"].map(seconds).join(", ");
+    let settings = Vec::from_iter(names().map(setting)).join(", ");
+    format!("SELECT {IDENTITY}, current_user, session_user, {HAS_TEMPORARY_OBJECTS}, {levels}, {timeouts}, {settings}")
+});
+
+/// The facts of a connection that decide whether the cache may answer it, and with which entries.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct SessionFacts {
+    /// The database, and the start of its server.
+    pub identity: String,
+    /// It has no formats.
+    pub profile: Profile,
+    pub session_user: String,
+    /// A temporary table can hide a table of the same name.
+    pub has_temporary_objects: bool,
+    /// True if the default isolation level is READ COMMITTED.
+    pub reads_committed: bool,
+    /// The shorter of the times after which Postgres ends an idle session or transaction.
+    pub idle_timeout: Option<Duration>,
+}
+
+impl SessionFacts {
+    pub fn query() -> &'static str {
+        &QUERY
+    }
+
+    /// Reads the row of [`Self::query`]. Also returns true if the present transaction is READ COMMITTED.
+    pub fn read(row: &[Option<&str>]) -> Option<(SessionFacts, bool)> {
+        let [Some(identity), Some(role), Some(user), has_temporary, default, level, rest @ ..] = row else {
+            return None;
+        };
+        let (timeouts, values) = rest.split_at_checked(2).filter(|(_, values)| values.len() == names().count())?;
+        let defaults = SETTINGS.map(|_| None).into_iter().chain(OF_EXTENSIONS.map(|(_, default)| Some(default)));
+        let setting = |((name, value), default): ((&str, &Option<&str>), Option<&str>)| {
+            let value = value.filter(|value| default.is_none() || !value.is_empty()).or(default)?;
+            Some((name.to_owned(), if name == "search_path" { with_role(value, role) } else { value.to_owned() }))
+        };
+        let settings = names().zip(values).zip(defaults).filter_map(setting).collect();
+        let timeouts =
+            timeouts.iter().flatten().filter_map(|seconds| Duration::try_from_secs_f64(seconds.parse().ok()?).ok());
+        let reads_committed = |level: &Option<&str>| matches!(level, Some("read committed" | "read uncommitted"));
+        let facts = SessionFacts {
+            identity: (*identity).to_owned(),
+            profile: Profile { role: (*role).to_owned(), settings, formats: Vec::new() },
+            session_user: (*user).to_owned(),
+            has_temporary_objects: *has_temporary != Some("f"),
+            reads_committed: reads_committed(default),
+            idle_timeout: timeouts.filter(|timeout| !timeout.is_zero()).min(),
+        };
+        Some((facts, reads_committed(level)))
+    }
+}
+
+/// The names of the settings in a profile.
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    SETTINGS.into_iter().chain(OF_EXTENSIONS.map(|(name, _)| name))
+}
+
+/// Replaces `$user` in a search path, because loads run as another role.
+fn with_role(path: &str, role: &str) -> String {
+    let mut is_quoted = false;
+    let schemas = path.split(|sign| {
+        is_quoted ^= sign == '"';
+        sign == ',' && !is_quoted
+    });
+    let named = |schema: &str| {
+        let is_user = schema == "\"$user\"" || schema.eq_ignore_ascii_case("$user");
+        if is_user { quoted_name(role) } else { schema.to_owned() }
+    };
+    Vec::from_iter(schemas.map(str::trim_ascii).map(named)).join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_role_replaces_only_the_schema_user() {
+        assert_eq!(with_role(r#""$user",public , $USER, "a,$user""#, "A\"n"), r#""A""n", public, "A""n", "a,$user""#);
+    }
+}

@@ -1,0 +1,119 @@
+//! The port's requests to the cluster. They are the subcommands of [`COMMAND`], at a node and at a sidecar.
+//!
+//! | Request | Reply |
+//! |---|---|
+//! | `READ key` | a [`WireResult`](forebay_origin::WireResult), after a load if necessary; or a bypass |
+//! | `OFFER key definition refusal` | `OK` if the query is cached; or a bypass. It counts towards the query's admission |
+//! | `SYNC` | the position up to which all commits have taken effect, after a barrier |
+//! | `COMMIT` | the same; or 0 if the feed is behind, and the nodes bypass their entries |
+//! | `FACTS version mode` | the [`ClusterFacts`](facts::ClusterFacts) as JSON |
+//!
+//! A *bypass* is that of `FOREBAY.QUERY`: four strings, of which the third is a pause in milliseconds.
+//!
+//! | module | content |
+//! |---|---|
+//! | `facts` | keeps the facts about the database up to date, and finds out whether the cluster answers |
+//! | `remote` | the link of a sidecar |
+
+pub(crate) mod facts;
+pub(crate) mod remote;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay_resp::ReplyHead;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+pub const COMMAND: &[u8] = b"FOREBAY.PORT";
+
+/// The most links that are kept while nothing uses them.
+const MAX_IDLE_LINKS: usize = 64;
+
+/// The most offers that wait for the cluster at one time.
+const MAX_OFFERS: usize = 16;
+
+/// The rest of a request that has to wait.
+pub type Pending<'a> = BoxFuture<'a, io::Result<()>>;
+
+/// A way to the cluster for one request at a time.
+pub trait Link: Send {
+    /// Sends a request, and appends its reply in RESP2. Returns `None` if the reply is complete, so that a
+    /// hit at a node neither awaits nor allocates. A link is not used again after a failure, or after its
+    /// future was dropped.
+    fn call<'a>(&'a mut self, request: &'a [&'a [u8]], urgency: Urgency, reply: &'a mut Vec<u8>)
+    -> Option<Pending<'a>>;
+}
+
+/// What a request does if the nodes are silent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Urgency {
+    /// It fails, because Postgres can answer instead.
+    Optional,
+    /// It keeps trying until its caller gives up.
+    Needed,
+}
+
+pub(crate) struct Cluster {
+    open: Box<dyn Fn() -> Box<dyn Link> + Send + Sync>,
+    idle: Mutex<Vec<Box<dyn Link>>>,
+    /// Limits the offers that run in the background.
+    pub(crate) offers: Arc<Semaphore>,
+}
+
+/// A reply of the cluster.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Answer<'r> {
+    Ok,
+    Value(&'r [u8]),
+    Number(u64),
+    Bypass(Duration),
+    Error(&'r [u8]),
+}
+
+impl Cluster {
+    pub(crate) fn new(open: Box<dyn Fn() -> Box<dyn Link> + Send + Sync>) -> Cluster {
+        Cluster { open, idle: Mutex::default(), offers: Arc::new(Semaphore::new(MAX_OFFERS)) }
+    }
+
+    /// # Errors
+    /// If no node has answered within `limit`.
+    pub(crate) async fn call<'r>(
+        &self,
+        request: &[&[u8]],
+        urgency: Urgency,
+        limit: Duration,
+        reply: &'r mut Vec<u8>,
+    ) -> io::Result<Answer<'r>> {
+        let mut link = self.idle.lock().pop().unwrap_or_else(&self.open);
+        reply.clear();
+        if let Some(pending) = link.call(request, urgency, reply) {
+            let late = |_| io::Error::other(format!("no answer within {limit:?}"));
+            Box::pin(tokio::time::timeout(limit, pending)).await.map_err(late)??;
+        }
+        let mut idle = self.idle.lock();
+        if idle.len() < MAX_IDLE_LINKS {
+            idle.push(link);
+        }
+        Answer::read(reply).ok_or_else(|| io::Error::other("its reply has an unknown form"))
+    }
+}
+
+impl<'r> Answer<'r> {
+    #[inline]
+    pub(crate) fn read(mut reply: &'r [u8]) -> Option<Answer<'r>> {
+        let (head, string) = ReplyHead::take(&mut reply)?;
+        Some(match head.kind {
+            b'$' => Answer::Value(string?),
+            b'+' => Answer::Ok,
+            b':' => Answer::Number(head.number()?.try_into().ok()?),
+            b'-' => Answer::Error(head.text),
+            _ => {
+                let pause = std::iter::from_fn(|| ReplyHead::take(&mut reply)?.1).nth(2)?;
+                Answer::Bypass(Duration::from_millis(str::from_utf8(pause).ok()?.parse().ok()?))
+            }
+        })
+    }
+}

@@ -1,0 +1,146 @@
+//! Serves one client after its login: moves bytes between its two sockets, and waits for the cache.
+//!
+//! Both directions make progress independently, as they do on a direct connection. Each stops reading
+//! while its output is full, so a peer that does not read costs little memory.
+//!
+//! | module | content |
+//! |---|---|
+//! | `side` | one socket with its buffers |
+//! | `lookup` | the path of a read through the cache |
+
+mod lookup;
+pub(crate) mod side;
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
+
+use crate::Shared;
+use crate::cancel::Registration;
+use crate::conversation::{Conversation, Findings};
+use crate::message::{self, InvalidLength};
+use side::Side;
+
+pub(crate) struct Connection {
+    shared: Arc<Shared>,
+    client: Side,
+    server: Side,
+    conversation: Conversation,
+    cancel: Registration,
+    /// The time of Postgres' last reply.
+    replied_at: Instant,
+    /// The time of the last probe that has failed.
+    failed_probe_at: Option<Instant>,
+    /// Buffers for a read's parameters, and for the cluster's reply.
+    parameters: Vec<u8>,
+    reply: Vec<u8>,
+}
+
+impl Connection {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        [client, server]: [Side; 2],
+        conversation: Conversation,
+        cancel: Registration,
+    ) -> Self {
+        let (failed_probe_at, parameters, reply) = Default::default();
+        Connection {
+            shared,
+            client,
+            server,
+            conversation,
+            cancel,
+            replied_at: Instant::now(),
+            failed_probe_at,
+            parameters,
+            reply,
+        }
+    }
+
+    /// Returns when a peer has closed its socket. After `closing`, it also ends between two transactions.
+    pub(crate) async fn serve(mut self, closing: &CancellationToken) {
+        let (code, text) = match self.relay(closing).await {
+            Err(InvalidLength) => ("08P01", "a message has an invalid length, or more than 1 GB"),
+            Ok(()) if self.server.has_ended || self.client.has_ended => return self.client.close().await,
+            Ok(()) => ("57P01", "terminating connection, because the node shuts down"),
+        };
+        message::put_fatal(&mut self.client.output, code, text, "");
+        self.client.close().await;
+    }
+
+    async fn relay(&mut self, closing: &CancellationToken) -> Result<(), InvalidLength> {
+        let mut closing = pin!(closing.cancelled());
+        loop {
+            self.take_replies().await?;
+            self.take_requests().await?;
+            if !poll_fn(|context| self.poll_input(context, closing.as_mut())).await {
+                return Ok(());
+            }
+        }
+    }
+
+    #[inline]
+    async fn take_replies(&mut self) -> Result<(), InvalidLength> {
+        if self.server.input.is_empty() {
+            return Ok(());
+        }
+        let Findings { has_sign, has_commit, has_migration } =
+            self.conversation.take_replies(&mut self.server.input, &mut self.client.output)?;
+        self.replied_at = Instant::now();
+        if has_sign || has_commit {
+            let is_last = self.conversation.is_quiet() && !has_commit && !self.conversation.session.has_written();
+            self.shared.note_sign(is_last);
+        }
+        if has_commit {
+            Box::pin(self.shared.await_commit(has_migration)).await;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    async fn take_requests(&mut self) -> Result<(), InvalidLength> {
+        if self.client.input.is_empty() {
+            return Ok(());
+        }
+        if self.conversation.is_cached() && self.shared.facts.note_use() {
+            Box::pin(self.shared.facts.refresh(false)).await;
+        }
+        loop {
+            let (may_answer, input) = (!self.client.is_full() && !self.server.has_ended, &mut self.client.input);
+            let Some(read) = self.conversation.take_requests(input, &mut self.server.output, may_answer)? else {
+                return Ok(());
+            };
+            self.answer(read).await?;
+        }
+    }
+
+    /// Writes and reads. Returns true if there is new input, and false if the connection is over.
+    #[inline]
+    fn poll_input(
+        &mut self,
+        context: &mut Context<'_>,
+        closing: Pin<&mut WaitForCancellationFuture<'_>>,
+    ) -> Poll<bool> {
+        self.client.poll_write(context);
+        self.server.poll_write(context);
+        if self.client.has_ended {
+            // Postgres still runs the requests that it has, and the client may still read their replies.
+            self.server.poll_shutdown(context);
+        }
+        let has_replies = !self.client.is_full() && self.server.poll_read(context);
+        let has_requests = !self.server.is_full() && self.conversation.has_room() && self.client.poll_read(context);
+        if has_replies || has_requests {
+            return Poll::Ready(true);
+        }
+        let is_between_transactions = self.conversation.is_quiet() && self.conversation.session.is_idle();
+        let is_closing = is_between_transactions && self.client.input.is_empty() && closing.poll(context).is_ready();
+        if self.client.is_broken || self.client.output.is_empty() && (self.server.has_ended || is_closing) {
+            return Poll::Ready(false);
+        }
+        Poll::Pending
+    }
+}

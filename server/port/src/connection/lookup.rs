@@ -1,0 +1,231 @@
+//! The path of a read through the cache. At each step, the read can still go to Postgres.
+//!
+//! 1. The session must be known and fit, which may need a probe.
+//! 2. The cluster must have said that it caches the query. Until then, each read is *offered* to it
+//!    in the background, and counts towards the query's admission.
+//! 3. Postgres must have run the query once for a client of this port, and shown its columns.
+//! 4. A barrier must cover the port's signs.
+//! 5. The cluster returns the result, after a load if necessary.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use forebay_origin::{QueryKey, WireResult, is_relative_time, key_of};
+use smallvec::SmallVec;
+
+use super::Connection;
+use crate::Shared;
+use crate::cluster::facts::{Knowledge, PortSwitches};
+use crate::cluster::{Answer, COMMAND, Urgency};
+use crate::conversation::read::{MAX_RESULT, ReadRequest};
+use crate::message::InvalidLength;
+use crate::session::{Fitness, KnownSession};
+use crate::statement::Read;
+use crate::texts::{Text, Variant};
+
+/// The longest wait for a load. The nodes' own limit is usually shorter (`--origin-load-timeout`).
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const OFFER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The pause of a query after the cluster has returned an error, or a result that the port cannot use.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
+
+/// The time without a probe after one has failed.
+const PAUSE_AFTER_PROBE: Duration = Duration::from_secs(10);
+
+/// Postgres ends a session that has been idle for too long, and does not see hits. So a read goes to
+/// Postgres if this share of the session's timeout has passed.
+const SHARE_OF_IDLE_TIMEOUT: u32 = 16;
+
+/// The longest wait for a query's admission, and the interval of its offers, while the cluster learns at
+/// first sight.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+const ADMISSION_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The buffer for replies is freed if it has grown beyond this size.
+const MAX_IDLE_REPLY: usize = 64 << 10;
+
+impl Connection {
+    /// Answers the read from the cache, or lets it go to Postgres.
+    #[inline]
+    pub(super) async fn answer(&mut self, request: ReadRequest) -> Result<(), InvalidLength> {
+        let (statement, knowledge) = (Arc::clone(&request.statement), self.shared.facts.knowledge().clone());
+        let (Some(read), Some(knowledge)) = (&statement.read, knowledge) else {
+            return Ok(self.conversation.decline(request, None));
+        };
+        let session = self.fit_session(read, &knowledge).await?;
+        let Some((variant, key)) = session.and_then(|session| self.key(&request, read, &session)) else {
+            return Ok(self.conversation.decline(request, None));
+        };
+        let switches = knowledge.switches;
+        if switches.learns_at_first_sight {
+            Box::pin(self.shared.await_admission(&read.text, &variant, &key)).await;
+        }
+        let is_verified = variant.columns.load().is_some() || switches.learns_at_first_sight;
+        if !variant.is_cached.load(Relaxed) {
+            self.shared.offer_later(&read.text, &variant, key);
+        } else if is_verified && self.fetch(&variant, &key, switches).await {
+            return Ok(self.deliver(request, variant, switches));
+        }
+        Ok(self.conversation.decline(request, (!is_verified).then_some(variant)))
+    }
+
+    /// The facts of the session, if the cache may answer it.
+    #[inline]
+    async fn fit_session(
+        &mut self,
+        read: &Read,
+        knowledge: &Knowledge,
+    ) -> Result<Option<Arc<KnownSession>>, InvalidLength> {
+        let mut fitness = self.conversation.session.fitness(&self.shared.sessions, knowledge.epoch);
+        let has_failed = self.failed_probe_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_PROBE);
+        if matches!(fitness, Fitness::NeedsProbe) && !read.text.pause.is_on() && !has_failed {
+            Box::pin(self.probe()).await?;
+            fitness = self.conversation.session.fitness(&self.shared.sessions, knowledge.epoch);
+            self.failed_probe_at = matches!(fitness, Fitness::NeedsProbe).then(Instant::now);
+        }
+        let Fitness::Known(session) = fitness else { return Ok(None) };
+        let is_idle = |timeout| self.replied_at.elapsed() > timeout / SHARE_OF_IDLE_TIMEOUT;
+        let is_fit = session.facts.identity == knowledge.identity && !session.facts.idle_timeout.is_some_and(is_idle);
+        Ok((is_fit && self.conversation.is_quiet() && self.conversation.session.may_hit()).then_some(session))
+    }
+
+    async fn probe(&mut self) -> Result<(), InvalidLength> {
+        self.shared.counters.probes.fetch_add(1, Relaxed);
+        self.conversation.probe(&mut self.server.output);
+        while self.conversation.is_probing() && !self.server.has_ended {
+            poll_fn(|context| {
+                self.server.poll_write(context);
+                if self.server.poll_read(context) { Poll::Ready(()) } else { Poll::Pending }
+            })
+            .await;
+            self.take_replies().await?;
+        }
+        Ok(())
+    }
+
+    /// The query and the key of a read. `None` if it cannot be cached now.
+    #[inline]
+    fn key(&mut self, request: &ReadRequest, read: &Read, session: &KnownSession) -> Option<(Arc<Variant>, QueryKey)> {
+        let binding = request.binding(&self.client.input).filter(|binding| binding.count == read.parameters)?;
+        if read.depends_on_parse && !request.has_text() {
+            let at_parse = self.shared.sessions.get(&read.parsed_in?)?;
+            (at_parse.profile_digest == session.profile_digest).then_some(())?;
+        }
+        let formats: SmallVec<[i16; 32]> = binding.result_formats().collect();
+        let description = request.statement.description.lock();
+        let variant = self.shared.texts.variant(&read.text, session, &description.parameters, &formats);
+        // Postgres refuses a list of formats that does not fit the columns.
+        let fits = |columns: &[u8]| columns.starts_with(&(binding.result_format_count() as u16).to_be_bytes());
+        let is_unfit = || variant.columns.load().as_ref().is_some_and(|columns| !fits(columns));
+        if variant.pause.is_on() || binding.result_format_count() > 1 && is_unfit() {
+            return None;
+        }
+        let json = &mut self.parameters;
+        json.clear();
+        json.push(b'[');
+        binding.write_values(&variant.types, json)?;
+        json.extend_from_slice(&read.values);
+        json.pop_if(|last| *last == b',');
+        json.push(b']');
+        // `now` means the start of the client's transaction.
+        if str::from_utf8(json).is_ok_and(is_relative_time) {
+            return None;
+        }
+        let key = key_of(variant.handle.as_bytes(), json).ok()?;
+        Some((variant, key))
+    }
+
+    /// Gets the result into `self.reply`. False if there is none.
+    #[inline]
+    async fn fetch(&mut self, variant: &Variant, key: &[u8], switches: PortSwitches) -> bool {
+        let shared = &self.shared;
+        let is_current = shared.freshness.is_current() || switches.ignores_signs;
+        if !is_current && !Box::pin(shared.await_signs(switches.learns_at_first_sight)).await {
+            return false;
+        }
+        let request = [COMMAND, b"READ", key];
+        let reading = shared.cluster.call(&request, Urgency::Optional, READ_TIMEOUT, &mut self.reply);
+        match self.cancel.unless_cancelled(reading).await {
+            Some(Ok(Answer::Value(_))) => return true,
+            Some(Ok(Answer::Bypass(_))) => variant.is_cached.store(false, Relaxed),
+            // The load has failed for this key. Postgres gives the client its own error.
+            Some(Ok(Answer::Error(text))) if text.starts_with(b"ORIGINERR") => {}
+            Some(Ok(_)) => variant.pause.begin(PAUSE_AFTER_FAILURE),
+            Some(Err(_)) => shared.facts.note_silence(),
+            None => {}
+        }
+        false
+    }
+
+    /// Answers with the result in `self.reply`, if it has the columns that the client expects.
+    #[inline]
+    fn deliver(&mut self, request: ReadRequest, variant: Arc<Variant>, switches: PortSwitches) {
+        let reply = std::mem::take(&mut self.reply);
+        let result =
+            if let Some(Answer::Value(value)) = Answer::read(&reply) { WireResult::split(value) } else { None };
+        let is_verified = |result: &WireResult<'_>| match variant.columns.load().as_deref() {
+            Some(columns) => *columns == result.columns,
+            None => switches.learns_at_first_sight,
+        };
+        // Postgres refuses a prepared statement whose columns have changed.
+        let is_as_prepared = |result: &WireResult<'_>| {
+            request.has_text() || request.statement.description.lock().columns.as_deref() == Some(result.columns)
+        };
+        match result.filter(|result| result.rows.len() <= MAX_RESULT).filter(is_verified) {
+            Some(result) if is_as_prepared(&result) && self.conversation.can_answer(&request, &result) => {
+                if !self.shared.freshness.has_reached(result.position) && !switches.ignores_positions {
+                    self.shared.note_sign(true);
+                }
+                self.shared.counters.hits.fetch_add(1, Relaxed);
+                let (input, output) = (&mut self.client.input, &mut self.client.output);
+                self.conversation.answered(request, (result, &variant.profile), input, output);
+            }
+            Some(_) => self.conversation.decline(request, None),
+            None => {
+                variant.columns.store(None);
+                self.conversation.decline(request, Some(variant));
+            }
+        }
+        if reply.capacity() <= MAX_IDLE_REPLY {
+            self.reply = reply;
+        }
+    }
+}
+
+impl Shared {
+    /// Offers a read without delaying it. While too many offers wait, it is not counted.
+    fn offer_later(self: &Arc<Self>, text: &Arc<Text>, variant: &Arc<Variant>, key: QueryKey) {
+        let Ok(permit) = Arc::clone(&self.cluster.offers).try_acquire_owned() else { return };
+        let (shared, text, variant) = (Arc::clone(self), Arc::clone(text), Arc::clone(variant));
+        tokio::spawn(async move {
+            shared.offer(&text, &variant, &key).await;
+            drop(permit);
+        });
+    }
+
+    async fn await_admission(&self, text: &Text, variant: &Variant, key: &[u8]) {
+        let began = Instant::now();
+        while !variant.is_cached.load(Relaxed) && !variant.pause.is_on() {
+            self.offer(text, variant, key).await;
+            if began.elapsed() > ADMISSION_TIMEOUT {
+                variant.pause.begin(ADMISSION_TIMEOUT);
+            }
+            tokio::time::sleep(ADMISSION_INTERVAL).await;
+        }
+    }
+
+    async fn offer(&self, text: &Text, variant: &Variant, key: &[u8]) {
+        let request = [COMMAND, b"OFFER", key, variant.definition.as_bytes(), variant.refusal.as_bytes()];
+        let pause = match self.cluster.call(&request, Urgency::Optional, OFFER_TIMEOUT, &mut Vec::new()).await {
+            Ok(Answer::Ok) => return variant.is_cached.store(true, Relaxed),
+            Ok(Answer::Bypass(pause)) => pause,
+            _ => PAUSE_AFTER_FAILURE,
+        };
+        variant.pause.begin(pause);
+        text.pause.begin(pause);
+    }
+}

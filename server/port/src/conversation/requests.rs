@@ -1,0 +1,234 @@
+//! Passes the client's messages on, and stops at each read that the cache may answer.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::{Buf, BytesMut};
+
+use super::names::{Names, Owed};
+use super::read::{Found, ReadRequest};
+use super::{Conversation, Expected, MAX_INSPECTED, Request, Sender};
+use crate::cluster::facts::Knowledge;
+use crate::message::{self, Fields, HEADER, InvalidLength};
+use crate::statement::effect::Change;
+use crate::statement::{Reader, Statement};
+
+/// The first bytes of a message that hold its names. A client that needs more makes the port forget all names.
+const NAME_BYTES: usize = 1024;
+
+impl Conversation {
+    /// Moves messages from `input` to `to_server`. With `may_answer`, it stops before a read that the cache
+    /// may answer. The caller must then pass that read to [`Self::answered`] or [`Self::decline`].
+    pub(crate) fn take_requests(
+        &mut self,
+        input: &mut BytesMut,
+        to_server: &mut BytesMut,
+        may_answer: bool,
+    ) -> Result<Option<ReadRequest>, InvalidLength> {
+        let knowledge = self.shared.facts.knowledge();
+        let knowledge = knowledge.as_deref().filter(|_| self.is_cached);
+        loop {
+            let passed = self.request_left.min(input.len());
+            to_server.extend_from_slice(&input[..passed]);
+            input.advance(passed);
+            self.request_left -= passed;
+            let Some((tag, length)) = message::header(input)? else { return Ok(None) };
+            let inspected = match tag {
+                b'Q' | b'P' if length <= MAX_INSPECTED => length,
+                b'P' | b'B' | b'D' | b'E' | b'C' => length.min(NAME_BYTES),
+                _ => HEADER,
+            };
+            if input.len() < inspected {
+                return Ok(None);
+            }
+            let may_hit = may_answer && self.is_quiet() && self.session.may_hit() && self.strings.are_standard();
+            if may_hit && knowledge.is_some() && self.declined.is_none() {
+                match self.find_read(input, knowledge) {
+                    Found::Read(read) => return Ok(Some(read)),
+                    Found::Incomplete => return Ok(None),
+                    Found::Other => {}
+                }
+            }
+            if !self.is_lost && self.note_request(tag, &input[HEADER..inspected], knowledge, to_server).is_none() {
+                self.note_unreadable(tag);
+            }
+            self.request_left = length;
+        }
+    }
+
+    /// The statement in the fields of a `Query`, or in those of a `Parse` after the name.
+    pub(super) fn read_statement(
+        &self,
+        tag: u8,
+        mut fields: Fields<'_>,
+        knowledge: Option<&Knowledge>,
+    ) -> Arc<Statement> {
+        let (texts, history) = (&self.shared.texts, self.session.history());
+        let reader = Reader { texts, knowledge, history, has_standard_strings: self.strings.are_standard() };
+        match (fields.string(), if tag == b'P' { fields.oids() } else { Some(Vec::new()) }) {
+            (Some(sql), Some(types)) if fields.is_empty() && self.is_cached => Statement::read(sql, types, reader),
+            _ => Statement::unknown(),
+        }
+    }
+
+    /// `None` if its names cannot be read.
+    #[inline]
+    fn note_request(
+        &mut self,
+        tag: u8,
+        body: &[u8],
+        knowledge: Option<&Knowledge>,
+        to_server: &mut BytesMut,
+    ) -> Option<()> {
+        let mut fields = Fields(body);
+        let expected = match tag {
+            b'S' if self.is_copying => return Some(()),
+            b'S' => {
+                (self.is_unsynced, self.is_skipping) = (false, false);
+                Expected::of(Request::Sync)
+            }
+            _ if self.is_skipping => return Some(()),
+            b'c' | b'f' => {
+                let is_awaited = self.expected.back().is_some_and(|last| last.request != Request::CopyEnd);
+                if std::mem::take(&mut self.is_copying) || !is_awaited {
+                    return Some(());
+                }
+                Expected::of(Request::CopyEnd)
+            }
+            b'Q' => {
+                let statement = self.statement_of(tag, fields, knowledge);
+                self.forget_unnamed(Owed::Nothing, Owed::Nothing);
+                self.run(Request::Query, statement, knowledge)
+            }
+            b'F' => self.run(Request::Query, Statement::unknown(), knowledge),
+            b'P' => self.parse(fields.name()?, fields, knowledge),
+            b'B' => self.bind(fields.name()?, fields.name()?, to_server),
+            b'D' => {
+                let (kind, name) = (fields.byte()?, fields.name()?);
+                Expected { statement: self.look_up(kind, name, to_server), ..Expected::of(Request::Describe) }
+            }
+            b'E' => {
+                let statement = self.look_up(b'P', fields.name()?, to_server).unwrap_or_else(Statement::unknown);
+                self.run(Request::Execute, statement, knowledge)
+            }
+            b'C' => self.close(fields.byte()?, fields.name()?),
+            _ => return Some(()),
+        };
+        self.is_unsynced |= matches!(tag, b'P' | b'B' | b'D' | b'E' | b'C');
+        self.expected.push_back(expected);
+        Some(())
+    }
+
+    #[cold]
+    fn note_unreadable(&mut self, tag: u8) {
+        let request = match tag {
+            b'P' => Request::Parse,
+            b'B' => Request::Bind,
+            b'D' => Request::Describe,
+            b'C' => Request::Close,
+            _ => Request::Execute,
+        };
+        (self.names, self.is_unsynced) = (Names::default(), true);
+        self.expected.push_back(Expected { statement: Some(Statement::unknown()), ..Expected::of(request) });
+    }
+
+    /// The statement was read already if its message begins a declined read.
+    fn statement_of(&mut self, tag: u8, fields: Fields<'_>, knowledge: Option<&Knowledge>) -> Arc<Statement> {
+        let known = self.declined.as_mut().and_then(|declined| declined.parsed.take());
+        known.unwrap_or_else(|| self.read_statement(tag, fields, knowledge))
+    }
+
+    fn parse(&mut self, name: &[u8], fields: Fields<'_>, knowledge: Option<&Knowledge>) -> Expected {
+        let statement = self.statement_of(b'P', fields, knowledge);
+        self.names.set_statement(name, Some(statement));
+        self.replace_statement(name);
+        Expected { name: Some(name.into()), ..Expected::of(Request::Parse) }
+    }
+
+    fn bind(&mut self, portal: &[u8], statement: &[u8], to_server: &mut BytesMut) -> Expected {
+        let statement = self.look_up(b'S', statement, to_server);
+        self.names.set_portal(portal, statement);
+        if portal.is_empty() {
+            self.names.owed_portal = Owed::Nothing;
+        }
+        Expected { name: Some(portal.into()), ..Expected::of(Request::Bind) }
+    }
+
+    fn close(&mut self, kind: u8, name: &[u8]) -> Expected {
+        if kind == b'S' {
+            self.names.set_statement(name, None);
+            self.replace_statement(name);
+        } else {
+            self.names.set_portal(name, None);
+            if name.is_empty() {
+                self.names.owed_portal = Owed::Nothing;
+            }
+        }
+        Expected::of(Request::Close)
+    }
+
+    /// Notes that a statement of this name ends. An owed portal may have been bound to it.
+    fn replace_statement(&mut self, name: &[u8]) {
+        if name.is_empty() {
+            self.names.owed_statement = Owed::Nothing;
+        }
+        if matches!(self.names.owed_portal, Owed::Messages(_)) {
+            self.names.owed_portal = Owed::Close;
+        }
+    }
+
+    pub(super) fn forget_unnamed(&mut self, owed_statement: Owed, owed_portal: Owed) {
+        self.names.set_statement(b"", None);
+        self.names.set_portal(b"", None);
+        (self.names.owed_statement, self.names.owed_portal) = (owed_statement, owed_portal);
+    }
+
+    fn run(&mut self, request: Request, statement: Arc<Statement>, knowledge: Option<&Knowledge>) -> Expected {
+        self.shared.counters.relayed.fetch_add(1, Relaxed);
+        for change in &statement.effect.changes {
+            match change {
+                Change::Deallocate(Some(name)) => self.names.set_statement(message::significant(name), None),
+                Change::Deallocate(None) => self.names.forget_named_statements(),
+                _ => {}
+            }
+        }
+        let verifies = self.declined.take().and_then(|declined| declined.verifies);
+        let is_hazardous = statement.is_hazardous(knowledge);
+        Expected { statement: Some(statement), is_hazardous, verifies, ..Expected::of(request) }
+    }
+
+    /// The statement of this name, or that of the portal. Postgres first gets what it lacks after a hit.
+    #[inline]
+    fn look_up(&mut self, kind: u8, name: &[u8], to_server: &mut BytesMut) -> Option<Arc<Statement>> {
+        if name.is_empty() {
+            if kind == b'S' || matches!(self.names.owed_portal, Owed::Messages(_)) {
+                let owed = std::mem::take(&mut self.names.owed_statement);
+                self.replay(b'S', owed, to_server);
+            }
+            if kind == b'P' {
+                let owed = std::mem::take(&mut self.names.owed_portal);
+                self.replay(b'P', owed, to_server);
+            }
+        }
+        if kind == b'S' { self.names.statement(name) } else { self.names.portal(name) }.cloned()
+    }
+
+    #[inline]
+    fn replay(&mut self, kind: u8, owed: Owed, to_server: &mut BytesMut) {
+        let requests: &[Request] = match owed {
+            Owed::Nothing => return,
+            Owed::Close => {
+                message::put(to_server, b'C', &[&[kind, 0]]);
+                &[Request::Close]
+            }
+            Owed::Messages(messages) => {
+                to_server.extend_from_slice(&messages);
+                if kind == b'S' { &[Request::Parse] } else { &[Request::Bind, Request::Execute] }
+            }
+        };
+        let name = |request| matches!(request, Request::Parse | Request::Bind).then(Box::default);
+        let expected =
+            |request: &Request| Expected { sender: Sender::Replay, name: name(*request), ..Expected::of(*request) };
+        self.expected.extend(requests.iter().map(expected));
+    }
+}

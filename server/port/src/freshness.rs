@@ -1,0 +1,173 @@
+//! Holds commits until they have taken effect, and keeps time from going back at this port.
+//!
+//! **Invariant.** *A read is answered from the cache only after a barrier that began after all signs which
+//! the port had passed on when the read arrived.*
+//!
+//! 1. A *sign* is anything from which a client may learn of a commit: rows, an error, a granted lock or a
+//!    notification. The port counts it before it sends it.
+//! 2. After a barrier, no entry lacks a commit that was visible when the barrier began. Each barrier
+//!    returns the *position* of that moment.
+//! 3. A cached result can be a sign, too, because its load may have seen a commit that the feed has not
+//!    reported yet. It has the position of its load, and counts unless a barrier has reached that.
+//! 4. One barrier runs at a time, and serves all reads that arrived before it began. A read that would
+//!    wait for more than a moment goes to Postgres.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::Shared;
+use crate::cluster::{Answer, COMMAND, Urgency};
+
+/// The longest time that a read waits for a barrier, counted from the barrier's start.
+const LONGEST_WAIT: Duration = Duration::from_millis(5);
+
+/// The same while the cluster learns at first sight, so that a test suite gets its hits on a busy machine.
+const LONGEST_WAIT_IN_TESTS: Duration = Duration::from_secs(1);
+
+/// The longest wait of a commit, and the time limit of a barrier's request.
+const LONGEST_COMMIT_WAIT: Duration = Duration::from_secs(1);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause after a barrier has failed. Reads go to Postgres meanwhile.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Default)]
+pub(crate) struct Freshness {
+    signs: AtomicU64,
+    /// The signs that a barrier has covered.
+    covered: AtomicU64,
+    /// The highest position of a barrier.
+    position: AtomicU64,
+    /// True if a cached read has come since the last barrier that nobody waited for.
+    has_readers: AtomicBool,
+    /// The barrier under way.
+    running: Mutex<Option<Running>>,
+    passed: Notify,
+}
+
+struct Running {
+    began: Instant,
+    /// The signs that waiting reads need to be covered.
+    wanted: u64,
+}
+
+impl Freshness {
+    /// True if the cache may answer a read that arrives now, without a barrier.
+    #[inline]
+    pub(crate) fn is_current(&self) -> bool {
+        if !self.has_readers.load(Relaxed) {
+            self.has_readers.store(true, Relaxed);
+        }
+        self.signs.load(SeqCst) <= self.covered.load(SeqCst)
+    }
+
+    /// True if a result from this position can show no commit that other entries lack.
+    #[inline]
+    pub(crate) fn has_reached(&self, position: u64) -> bool {
+        position <= self.position.load(SeqCst)
+    }
+
+    /// Positions of different servers cannot be compared.
+    pub(crate) fn forget_position(&self) {
+        self.position.store(0, SeqCst);
+        self.signs.fetch_add(1, SeqCst);
+    }
+
+    fn pass(&self, signs: u64, position: u64) {
+        self.position.fetch_max(position, SeqCst);
+        self.covered.fetch_max(signs, SeqCst);
+        self.passed.notify_waiters();
+    }
+}
+
+impl Shared {
+    /// Counts a sign. With `is_last`, the client may read next, so the barrier for that read starts now.
+    #[inline]
+    pub(crate) fn note_sign(self: &Arc<Self>, is_last: bool) {
+        let signs = self.freshness.signs.fetch_add(1, SeqCst) + 1;
+        let has_readers = &self.freshness.has_readers;
+        if is_last && has_readers.load(Relaxed) && has_readers.swap(false, Relaxed) {
+            self.request_barrier(signs);
+        }
+    }
+
+    /// Waits briefly for a barrier after the present signs. False if the read must go to Postgres.
+    pub(crate) async fn await_signs(self: &Arc<Self>, is_in_test: bool) -> bool {
+        let (freshness, signs) = (&self.freshness, self.freshness.signs.load(SeqCst));
+        let limit = if is_in_test { LONGEST_WAIT_IN_TESTS } else { LONGEST_WAIT };
+        let deadline = self.request_barrier(signs) + limit;
+        loop {
+            let passed = freshness.passed.notified();
+            if freshness.covered.load(SeqCst) >= signs {
+                return true;
+            }
+            if Instant::now() >= deadline || tokio::time::timeout_at(deadline.into(), passed).await.is_err() {
+                self.counters.late_reads.fetch_add(1, Relaxed);
+                return false;
+            }
+        }
+    }
+
+    /// Waits until a commit is visible through all ports, for at most a second.
+    pub(crate) async fn await_commit(&self, has_migrated: bool) {
+        let (signs, deadline) = (self.freshness.signs.load(SeqCst), Instant::now() + LONGEST_COMMIT_WAIT);
+        if self.facts.switches().skips_commit_waits {
+            return;
+        }
+        if self.facts.is_unreachable() {
+            self.counters.unconfirmed_commits.fetch_add(1, Relaxed);
+            return;
+        }
+        match self.cluster.call(&[COMMAND, b"COMMIT"], Urgency::Needed, LONGEST_COMMIT_WAIT, &mut Vec::new()).await {
+            // The feed is behind, or has nothing to follow.
+            Ok(Answer::Number(0)) => {}
+            Ok(Answer::Number(position)) => self.freshness.pass(signs, position),
+            failed => {
+                self.counters.unconfirmed_commits.fetch_add(1, Relaxed);
+                return if failed.is_err() {
+                    self.facts.note_silence()
+                };
+            }
+        }
+        if has_migrated {
+            self.texts.end_pauses();
+            let _late = tokio::time::timeout_at(deadline.into(), self.facts.refresh(true)).await;
+        }
+    }
+
+    /// Makes sure that a barrier will cover these signs. Returns the start of the barrier under way.
+    fn request_barrier(self: &Arc<Self>, signs: u64) -> Instant {
+        let mut running = self.freshness.running.lock();
+        let running = running.get_or_insert_with(|| {
+            tokio::spawn(Arc::clone(self).run_barriers());
+            Running { began: Instant::now(), wanted: 0 }
+        });
+        running.wanted = running.wanted.max(signs);
+        running.began
+    }
+
+    async fn run_barriers(self: Arc<Self>) {
+        let (freshness, mut reply) = (&self.freshness, Vec::new());
+        loop {
+            let signs = freshness.signs.load(SeqCst);
+            self.counters.barriers.fetch_add(1, Relaxed);
+            let answer = self.cluster.call(&[COMMAND, b"SYNC"], Urgency::Optional, BARRIER_TIMEOUT, &mut reply).await;
+            let is_passed = matches!(answer, Ok(Answer::Number(_)));
+            match answer {
+                Ok(Answer::Number(position)) => freshness.pass(signs, position),
+                Ok(_) => tokio::time::sleep(RETRY_PAUSE).await,
+                Err(_) => self.facts.note_silence(),
+            }
+            let mut running = freshness.running.lock();
+            let covered = freshness.covered.load(SeqCst);
+            *running = running.take().filter(|it| is_passed && it.wanted > covered);
+            let Some(next) = running.as_mut() else { return };
+            next.began = Instant::now();
+        }
+    }
+}

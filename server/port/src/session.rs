@@ -1,0 +1,254 @@
+//! Follows the role, the settings and the transaction of a connection.
+//!
+//! Only a query tells them for certain, the *probe*. To spare most connections that query, a session has
+//! a *history*: a digest of its login and of each `SET` since. Sessions with equal histories have equal
+//! facts, so one probe serves them all. A statement with an unknown effect ends the history, and the
+//! next read that could hit needs a probe of its own.
+
+use std::sync::Arc;
+
+use dashmap::DashMap;
+use foldhash::fast::RandomState;
+use forebay_origin::SessionFacts;
+use sha2::{Digest, Sha256};
+
+use crate::statement::effect::Change;
+
+/// The most histories whose facts are kept. At this limit, all are forgotten.
+const MAX_HISTORIES: usize = 4096;
+
+/// The transaction status in `ReadyForQuery`, outside a transaction and in one that has not failed.
+const IDLE: u8 = b'I';
+const IN_TRANSACTION: u8 = b'T';
+
+pub(crate) type History = [u8; 32];
+
+/// The facts of each history that was probed.
+#[derive(Default)]
+pub(crate) struct KnownSessions(DashMap<History, Arc<KnownSession>, RandomState>);
+
+pub(crate) struct KnownSession {
+    pub(crate) facts: SessionFacts,
+    pub(crate) profile_digest: History,
+    /// The history that stands for all with the same login and these facts. It keeps their number
+    /// small if a session changes a setting back and forth.
+    canonical: History,
+}
+
+pub(crate) struct Session {
+    /// The digest of the login. It stands for the values to which `RESET` returns.
+    login: History,
+    /// The [epoch](crate::cluster::facts::Knowledge::epoch) for which the history holds.
+    epoch: u64,
+    history: Option<History>,
+    /// The facts of the history, once they were looked up.
+    known: Option<Arc<KnownSession>>,
+    pub(crate) status: u8,
+    transaction: Transaction,
+}
+
+/// The statements since the session was last idle.
+#[derive(Default)]
+struct Transaction {
+    has_begun: bool,
+    /// True if a `ReadyForQuery` has shown it as open.
+    was_open: bool,
+    has_written: bool,
+    /// True if its last statement was a rollback.
+    is_rolled_back: bool,
+    isolation: Isolation,
+    settings: ChangedSettings,
+    /// True after an error or a rollback, which undo changes of settings.
+    has_undone: bool,
+    /// True after a commit, a rollback or an error since the last `ReadyForQuery`.
+    has_boundary: bool,
+}
+
+#[derive(Default, Clone, Copy)]
+enum Isolation {
+    #[default]
+    Unknown,
+    /// The default level of a session with this history.
+    DefaultOf(History),
+    /// True for READ COMMITTED.
+    Known(bool),
+}
+
+#[derive(Default, Clone, Copy)]
+enum ChangedSettings {
+    #[default]
+    None,
+    /// Only `SET LOCAL` has changed this former history.
+    Local(Option<History>),
+    /// Only `SET`.
+    Lasting,
+    Mixed,
+}
+
+/// What the port knows about a session before a read.
+pub(crate) enum Fitness {
+    /// The cache may answer it, with this profile.
+    Known(Arc<KnownSession>),
+    NeedsProbe,
+    /// Postgres must answer it.
+    Unfit,
+}
+
+impl Session {
+    /// `login` must cover the startup message, the server's parameters, and the epoch of its defaults.
+    pub(crate) fn new(login: History, epoch: u64) -> Session {
+        let history = Some(chain(&login, &epoch.to_ne_bytes()));
+        Session { login, epoch, history, known: None, status: IDLE, transaction: Transaction::default() }
+    }
+
+    pub(crate) fn history(&self) -> Option<History> {
+        self.history
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.status == IDLE
+    }
+
+    /// True unless the transaction has written or failed.
+    #[inline]
+    pub(crate) fn may_hit(&self) -> bool {
+        self.is_idle() || self.status == IN_TRANSACTION && !self.transaction.has_written
+    }
+
+    pub(crate) fn has_written(&self) -> bool {
+        self.transaction.has_written
+    }
+
+    #[inline]
+    pub(crate) fn note_write(&mut self) {
+        self.transaction.has_written = true;
+    }
+
+    /// Notes a change by a statement that has ended, with or without an error.
+    pub(crate) fn apply(&mut self, change: &Change) {
+        let (former, transaction) = (self.history, &mut self.transaction);
+        let (history, is_local) = match *change {
+            Change::Begin(level) => {
+                // Within a transaction, `BEGIN` does nothing, unless a commit in the same text precedes it.
+                let default = former.filter(|_| !std::mem::replace(&mut transaction.has_begun, true));
+                let default = default.map_or(Isolation::Unknown, Isolation::DefaultOf);
+                return transaction.isolation = level.map_or(default, Isolation::Known);
+            }
+            Change::Isolation(level) => {
+                return transaction.isolation = level.map_or(Isolation::Unknown, Isolation::Known);
+            }
+            Change::Deallocate(_) => return,
+            Change::Set { digest, is_local } => (former.map(|former| chain(&former, &digest)), Some(is_local)),
+            Change::Reset => (Session::new(self.login, self.epoch).history, Some(false)),
+            Change::Unknown => (None, None),
+        };
+        transaction.settings = match (transaction.settings, is_local) {
+            (ChangedSettings::None, Some(true)) => ChangedSettings::Local(former),
+            (local @ ChangedSettings::Local(_), Some(true)) => local,
+            (ChangedSettings::None | ChangedSettings::Lasting, Some(false)) => ChangedSettings::Lasting,
+            _ => ChangedSettings::Mixed,
+        };
+        self.set_history(history);
+    }
+
+    /// Notes the tag of a `CommandComplete`. True if it reports the commit of a write.
+    #[inline]
+    pub(crate) fn completed(&mut self, tag: &[u8]) -> bool {
+        let (transaction, is_commit) = (&mut self.transaction, tag.starts_with(b"COMMIT"));
+        transaction.is_rolled_back = tag.starts_with(b"ROLLBACK");
+        transaction.has_undone |= transaction.is_rolled_back;
+        transaction.has_boundary |= is_commit || transaction.is_rolled_back;
+        is_commit && transaction.has_written
+    }
+
+    pub(crate) fn failed(&mut self) {
+        (self.transaction.has_undone, self.transaction.has_boundary) = (true, true);
+        self.transaction.is_rolled_back = false;
+    }
+
+    /// Notes a `ParameterStatus`. Without a statement that explains it, Postgres has read its files again.
+    pub(crate) fn note_parameter(&mut self) {
+        if matches!(self.transaction.settings, ChangedSettings::None) {
+            self.set_history(None);
+        }
+    }
+
+    /// Notes a `ReadyForQuery`. True if a write may have been committed.
+    #[inline]
+    pub(crate) fn ready(&mut self, status: u8) -> bool {
+        self.status = status;
+        if status != IDLE {
+            (self.transaction.has_begun, self.transaction.was_open) = (true, true);
+            let has_boundary = std::mem::take(&mut self.transaction.has_boundary);
+            if has_boundary && !matches!(self.transaction.settings, ChangedSettings::None) {
+                self.set_history(None);
+            }
+            return false;
+        }
+        let ended = std::mem::take(&mut self.transaction);
+        match ended.settings {
+            ChangedSettings::None => {}
+            ChangedSettings::Lasting if !ended.has_undone => {}
+            ChangedSettings::Local(former) => self.set_history(former),
+            ChangedSettings::Lasting | ChangedSettings::Mixed => self.set_history(None),
+        }
+        ended.has_written && !(ended.was_open && ended.is_rolled_back)
+    }
+
+    #[inline]
+    pub(crate) fn fitness(&mut self, sessions: &KnownSessions, epoch: u64) -> Fitness {
+        if std::mem::replace(&mut self.epoch, epoch) != epoch {
+            self.set_history(None);
+            if matches!(self.transaction.settings, ChangedSettings::Local(_)) {
+                self.transaction.settings = ChangedSettings::Mixed;
+            }
+        }
+        if self.known.is_none() {
+            self.known = self.history.and_then(|history| sessions.get(&history));
+            self.history = self.known.as_ref().map(|known| known.canonical).or(self.history);
+        }
+        let reads_committed = match self.transaction.isolation {
+            _ if self.is_idle() => self.known.as_ref().map(|known| known.facts.reads_committed),
+            Isolation::Known(level) => Some(level),
+            Isolation::DefaultOf(history) => sessions.get(&history).map(|known| known.facts.reads_committed),
+            Isolation::Unknown => None,
+        };
+        match (&self.known, reads_committed) {
+            (_, Some(false)) => Fitness::Unfit,
+            (Some(known), Some(true)) if known.facts.has_temporary_objects => Fitness::Unfit,
+            (Some(known), Some(true)) => Fitness::Known(Arc::clone(known)),
+            _ => Fitness::NeedsProbe,
+        }
+    }
+
+    /// Notes the result of a probe, and whether the present transaction is READ COMMITTED.
+    pub(crate) fn probed(&mut self, sessions: &KnownSessions, facts: SessionFacts, reads_committed: bool) {
+        let profile_digest = Sha256::digest(facts.profile.definition_of("")).into();
+        let canonical = chain(&self.login, format!("{} {facts:?}", self.epoch).as_bytes());
+        let known = Arc::new(KnownSession { facts, profile_digest, canonical });
+        if sessions.0.len() >= MAX_HISTORIES {
+            sessions.0.clear();
+        }
+        for history in self.history.into_iter().chain([canonical]) {
+            sessions.0.insert(history, Arc::clone(&known));
+        }
+        (self.history, self.known) = (Some(canonical), Some(known));
+        if !self.is_idle() {
+            self.transaction.isolation = Isolation::Known(reads_committed);
+        }
+    }
+
+    fn set_history(&mut self, history: Option<History>) {
+        (self.history, self.known) = (history, None);
+    }
+}
+
+impl KnownSessions {
+    pub(crate) fn get(&self, history: &History) -> Option<Arc<KnownSession>> {
+        self.0.get(history).map(|known| Arc::clone(&known))
+    }
+}
+
+fn chain(history: &History, more: &[u8]) -> History {
+    Sha256::new().chain_update(history).chain_update(more).finalize().into()
+}

@@ -1,0 +1,127 @@
+//! A client's statement, as far as the port understands it.
+//!
+//! | module | content |
+//! |---|---|
+//! | `effect` | what a text can do to the database and to its session |
+//! | `lift` | turns the values in a text into parameters |
+//! | `parameters` | writes the values of a `Bind` into a key |
+
+pub(crate) mod effect;
+mod lift;
+pub(crate) mod parameters;
+
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+use forebay_origin::{MAX_TEXT, Token, is_select, tokens};
+use parking_lot::Mutex;
+
+use crate::cluster::facts::Knowledge;
+use crate::session::History;
+use crate::texts::{Text, Texts};
+use effect::Effect;
+
+/// The estimated bytes of a statement besides its texts.
+const BYTES_BESIDE_TEXT: usize = 512;
+
+static UNKNOWN: LazyLock<Arc<Statement>> = LazyLock::new(|| Arc::new(Statement::with(Effect::unknown(), 0)));
+
+/// The text of a `Query` or a `Parse`.
+pub(crate) struct Statement {
+    pub(crate) effect: Effect,
+    /// The [`Knowledge::hazards_serial`] with which the effect was found.
+    hazards_serial: u64,
+    /// `None` unless the cache may have results for it.
+    pub(crate) read: Option<Read>,
+    /// Postgres' description of this statement on this connection.
+    pub(crate) description: Mutex<Description>,
+}
+
+/// One SELECT with a FROM.
+pub(crate) struct Read {
+    pub(crate) text: Arc<Text>,
+    /// The number of parameters that the client binds. The lifted values follow them.
+    pub(crate) parameters: usize,
+    /// The lifted values in JSON, with commas between them.
+    pub(crate) values: Vec<u8>,
+    /// True if a string may be a time or an amount, which Postgres reads with the settings at the `Parse`.
+    pub(crate) depends_on_parse: bool,
+    /// The state of the session at the `Parse`.
+    pub(crate) parsed_in: Option<History>,
+}
+
+#[derive(Default)]
+pub(crate) struct Description {
+    /// The types of the parameters. Empty until the client has asked for them.
+    pub(crate) parameters: Vec<u32>,
+    /// The body of its `RowDescription`, with the format code of text.
+    pub(crate) columns: Option<Bytes>,
+}
+
+/// The surroundings in which a text is read.
+#[derive(Clone, Copy)]
+pub(crate) struct Reader<'r> {
+    pub(crate) texts: &'r Texts,
+    pub(crate) knowledge: Option<&'r Knowledge>,
+    pub(crate) history: Option<History>,
+    /// False if the client's encoding or `standard_conforming_strings` may move the end of a string.
+    pub(crate) has_standard_strings: bool,
+}
+
+impl Statement {
+    /// A statement that may do anything.
+    pub(crate) fn unknown() -> Arc<Statement> {
+        Arc::clone(&UNKNOWN)
+    }
+
+    /// `types` has the oids that the client has given its first parameters.
+    pub(crate) fn read(sql: &[u8], types: Vec<u32>, reader: Reader<'_>) -> Arc<Statement> {
+        let is_certain = |sql: &&str| reader.has_standard_strings || sql.is_ascii() && !sql.contains('\\');
+        let Some(tokens) = str::from_utf8(sql).ok().filter(is_certain).and_then(|sql| tokens(sql).ok()) else {
+            return Statement::unknown();
+        };
+        let serial = reader.knowledge.map_or(0, |knowledge| knowledge.hazards_serial);
+        Arc::new(if sql.len() <= MAX_TEXT && is_select(&tokens) && tokens.iter().any(|token| token.is("from")) {
+            Statement { read: Some(Read::of(&tokens, types, reader)), ..Statement::with(Effect::read(), serial) }
+        } else {
+            Statement::with(Effect::of(&tokens, reader.knowledge.map(|knowledge| &*knowledge.hazards)), serial)
+        })
+    }
+
+    fn with(effect: Effect, hazards_serial: u64) -> Statement {
+        Statement { effect, hazards_serial, read: None, description: Mutex::default() }
+    }
+
+    /// True if it may now run code that its effect does not account for.
+    #[inline]
+    pub(crate) fn is_hazardous(&self, knowledge: Option<&Knowledge>) -> bool {
+        match (&self.read, knowledge) {
+            (_, None) => self.effect.shows,
+            (Some(read), Some(knowledge)) => read.text.has_hazard(knowledge),
+            (None, Some(knowledge)) => self.effect.shows && knowledge.hazards_serial != self.hazards_serial,
+        }
+    }
+
+    /// The bytes that it keeps alive.
+    pub(crate) fn weight(&self) -> usize {
+        // The description of a read is about as long as its text.
+        BYTES_BESIDE_TEXT + self.read.as_ref().map_or(0, |read| 2 * read.text.sql.len() + read.values.len())
+    }
+}
+
+impl Read {
+    fn of(tokens: &[Token<'_>], mut types: Vec<u32>, reader: Reader<'_>) -> Read {
+        let highest = tokens.iter().filter_map(Token::parameter).max().map_or(0, |index| index + 1);
+        let parameters = types.len().max(highest);
+        types.resize(parameters, 0);
+        let lifted = lift::lift(tokens, types);
+        let has_digit = |token: &Token<'_>| token.is_string() && token.text.bytes().any(|byte| byte.is_ascii_digit());
+        Read {
+            text: reader.texts.text(lifted.sql, lifted.types),
+            parameters,
+            values: lifted.values,
+            depends_on_parse: tokens.iter().any(has_digit),
+            parsed_in: reader.history,
+        }
+    }
+}
