@@ -329,6 +329,7 @@ FRAMES ?= 10000000
 fuzz:
 	FOREBAY_FUZZ_FRAMES=$(FRAMES) cargo test -p forebay-resp --release fuzz -- --nocapture
 	FOREBAY_FUZZ_FRAMES=$(FRAMES) cargo test -p forebay-rdb --release fuzz -- --nocapture
+	FOREBAY_FUZZ_FRAMES=$(FRAMES) cargo test -p forebay-port --release fuzz -- --nocapture
 
 ARGS ?= all
 ifeq ($(firstword $(ARGS)),whole-application)

@@ -30,6 +30,7 @@ mod messaging;
 mod miss;
 mod nodes;
 mod option_values;
+mod port;
 mod postgres_wire;
 mod processor;
 mod progress;
@@ -72,6 +73,7 @@ enum Measurement {
     Failover(failover::Options),
     Messaging(messaging::Options),
     Miss(miss::Options),
+    Port(port::Options),
     Guest(guest::Options),
     Large(large::Options),
     Snapshots(snapshots::Options),
@@ -109,6 +111,7 @@ const ALL: &[(&str, &str)] = &[
     ("A failover under writes", "failover"),
     ("Scripts, pub/sub and streams", "messaging"),
     ("Misses and writes to the database", "miss"),
+    ("The Postgres port", "port"),
     ("Large requests, a full memory, and idle servers", "large"),
     ("Snapshots", "snapshots"),
     ("The append-only log", "durable"),
@@ -146,6 +149,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Instructions(options) => instructions::run(options),
         Measurement::Contention(options) => contention::run(options),
         Measurement::Cluster(options) => cluster::run(options),
+        Measurement::Port(options) => port::run(options),
         Measurement::HotKeys(options) => hot_keys::run(options),
         Measurement::Replicated(options) => replicated::run(options),
         Measurement::Failover(options) => failover::run(options),

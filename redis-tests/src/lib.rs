@@ -10,6 +10,7 @@
 //! - [`disk_node`] is a node on files that a test damages; [`faulty_disk`] fails or delays writes;
 //! - [`memory_cap`] makes the system kill a process that takes too much memory;
 //! - [`connection`] sends bytes and reads exactly one reply; [`http`] sends HTTP requests;
+//! - [`port`] is the Postgres port of a node or a sidecar, and a client for it;
 //! - [`load`] generates load, and records the result and the latency of each request;
 //! - [`near_cache`] is a client with a local cache that CLIENT TRACKING invalidates;
 //! - [`programs`] runs client libraries and tools of other projects.
@@ -50,6 +51,7 @@ pub mod load;
 pub mod memory_cap;
 pub mod near_cache;
 pub mod panics;
+pub mod port;
 pub mod process;
 pub mod products;
 pub mod programs;

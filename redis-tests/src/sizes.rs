@@ -62,6 +62,11 @@ pub fn queries() -> usize {
     number("FOREBAY_RANDOM_QUERIES", 80)
 }
 
+/// The statements that one client of the Postgres port prepares.
+pub fn prepared_statements() -> usize {
+    number("FOREBAY_PREPARED_STATEMENTS", 100_000)
+}
+
 /// The checker's sessions that read their own commits.
 pub fn check_committers() -> u64 {
     number("FOREBAY_CHECK_COMMITTERS", 2)

@@ -8,6 +8,7 @@ mod hosted;
 pub(crate) mod loads;
 mod own_keys;
 pub(crate) mod panics;
+pub(crate) mod port;
 pub(crate) mod queries;
 mod tables;
 mod tables_follow;

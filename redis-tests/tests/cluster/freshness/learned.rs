@@ -30,7 +30,6 @@ fn all_processes_answer_a_learned_query_before_and_after_a_failover() {
         }
     };
     assert_fresh(&cluster, "before");
-    assert_eq!(frontend.command("FOREBAY.SESSION"), cluster.nodes[0].connect().command("FOREBAY.SESSION"));
     assert!(frontend.command("FOREBAY.QUERIES").to_string().contains(NAME));
 
     let follows = |node: &usize| cluster.nodes[*node].info("forebay", "feed_wal").as_deref() == Some("following");

@@ -7,7 +7,6 @@ use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;
 use forebay_redis_tests::learned::Answer;
 use forebay_redis_tests::process::{eventually, loopback};
-use forebay_redis_tests::reply::Reply;
 
 use crate::postgres::feeds::derived::Store;
 
@@ -94,9 +93,9 @@ fn a_bad_request_gets_an_error_that_says_what_is_wrong() {
         assert!(matches!(&answer, Answer::Error(error) if error.contains(words)), "{parameters}: {answer:?}");
     }
     assert!(store.client.command(&format!("FOREBAY.QUERY '{NAME}' '{ONE}' int4")).is_error("ERR"));
-    for (sql, effect) in [("SELECT name FROM users WHERE id = %s", "read"), ("SELECT f($1)", "unknown")] {
+    for sql in ["SELECT name FROM users WHERE id = %s", "SELECT f($1)"] {
         let answer = Answer::of(&store.client.command(&format!("FOREBAY.QUERY '{sql}'")));
-        assert!(matches!(&answer, Answer::Bypass { effect: told, .. } if told == effect), "{answer:?}");
+        assert!(matches!(&answer, Answer::Bypass { effect, .. } if effect == "unknown"), "{answer:?}");
     }
     let unknown = store.client.query(&format!("#{}", "0".repeat(40)), ONE);
     assert!(matches!(&unknown, Answer::Bypass { reason, .. } if reason.contains("send its text")), "{unknown:?}");
@@ -118,24 +117,4 @@ fn the_command_line_and_the_console_list_hits_and_reasons() {
     for shown in [listed, view] {
         assert!(shown.contains(NAME) && shown.contains(clock) && shown.contains("now()"), "{shown}");
     }
-}
-
-#[test]
-fn the_check_of_a_connection_names_each_difference() {
-    let mut store = start("CREATE ROLE other; CREATE SCHEMA second", &[]);
-    let check = store.client.command("FOREBAY.SESSION").words();
-    for (before, words) in [
-        ("SET TimeZone = 'Asia/Tokyo'", "TimeZone"),
-        ("SET search_path = second, public", "search path"),
-        ("SET bytea_output = escape", "bytea_output"),
-        ("SET ROLE other", "superuser"),
-        ("CREATE TEMPORARY TABLE users ()", "temporary"),
-        ("DO 'BEGIN PERFORM pg_advisory_lock(1); END'", "advisory lock"),
-    ] {
-        let reason = store.database.sql(&format!("{before}; {check}"));
-        assert!(reason.contains(words), "{before}: {reason}");
-    }
-    assert_eq!(store.database.sql(&format!("CREATE TEMPORARY TABLE t (); DROP TABLE t; {check}")), "");
-    assert!(Database::start(SCHEMA).sql(&check).contains("another server or database"));
-    assert_eq!(store.client.command("FOREBAY.SYNC"), Reply::ok());
 }

@@ -201,3 +201,10 @@ impl Poller {
         Ok(Knowledge { identity, epoch: self.epoch, hazards, hazards_serial: self.hazards_serial, switches })
     }
 }
+
+#[cfg(test)]
+impl Facts {
+    pub(crate) fn assume(&self, knowledge: Knowledge) {
+        self.knowledge.store(Some(Arc::new(knowledge)));
+    }
+}

@@ -18,7 +18,7 @@ pub(super) async fn list(admin: &Admin, shows_all: bool) -> Result<(), Administe
 
 fn print(queries: &[ListedQuery], shows_all: bool, out: &mut impl Write) -> io::Result<()> {
     if queries.is_empty() {
-        return writeln!(out, "no client has repeated a query yet; an adapter logs why it bypasses the cache");
+        return writeln!(out, "no application has repeated a read at a Postgres port yet");
     }
     let (cached, others): (Vec<_>, Vec<_>) = queries.iter().partition(|query| query.reason.is_none());
     let (hits, saved_ms) = queries.iter().fold((0, 0), |(hits, ms), query| (hits + query.hits, ms + query.saved_ms));

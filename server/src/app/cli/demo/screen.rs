@@ -113,7 +113,12 @@ impl Screen {
         let Figures { commands, hits, loads, coalesced, batches, .. } = figures;
         self.line(&format!(
             "{commands} commands in {lasted:.0?}: {hits} hits; {loads} loads from the database in {batches} batches, {coalesced} requests waited for a load that another request had started."
-        ))
+        ))?;
+        self.line(
+            "To cache your own application, change the port of its database URL:\n  \
+             forebay --origin postgres://localhost/DATABASE --postgres-port 7432\n  \
+             psql -h localhost -p 7432 DATABASE",
+        )
     }
 }
 

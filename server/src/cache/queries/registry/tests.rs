@@ -1,3 +1,5 @@
+use forebay_origin::{Feed, LearnedQuery};
+
 use super::*;
 
 const ROOM: RegistryLimits = RegistryLimits { queries: 2, bytes: 1 << 20 };
@@ -15,7 +17,10 @@ impl Leader {
     }
 
     fn set_learned(&mut self, texts: &[&str]) {
-        self.registry.set_learned(texts.iter().map(|sql| (QueryDigest::of(sql), *sql, QueryState::Cached)), self.now);
+        let group = |sql: &&str| LearnedQuery::new((*sql).to_owned(), Feed::Wal).into_group().expect("a group");
+        let groups = Vec::from_iter(texts.iter().map(group));
+        let learned = groups.iter().map(|group| (QueryDigest::of(&group.load), group, QueryState::Cached));
+        self.registry.set_learned(learned, self.now);
     }
 
     fn want(&mut self, sql: &str, repeats: u64) -> Vec<Refusal> {

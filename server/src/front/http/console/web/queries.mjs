@@ -1,4 +1,4 @@
-// The queries that adapters send: what the cached ones save, and why the others are not cached.
+// The queries that applications send: what the cached ones save, and why the others are not cached.
 
 /** @import {Queries, Query} from "./api.mjs" */
 import { get } from "./api.mjs";
@@ -26,7 +26,7 @@ function draw({ cached, uncached, omitted }, parameters) {
     chosen && card("Query", sql(chosen.sql)),
     card(
       "Cached",
-      table(cached, "No query is cached. Nodes with `--queries` learn the queries that adapters repeat.", {
+      table(cached, "No query is cached. Nodes learn the reads that applications repeat at a Postgres port.", {
         Query: shortened,
         "#Hits": (query) => count(query.hits),
         "#Hit ratio": (query) => bar(ratio(query), percent(ratio(query))),

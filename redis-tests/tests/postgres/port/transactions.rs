@@ -1,0 +1,85 @@
+//! Reads hit outside transactions, and in READ COMMITTED ones until their first write or lock.
+
+use forebay_redis_tests::port::Stage;
+
+use super::{ITEMS, READ, RESTORE, WRITES};
+
+#[test]
+fn a_transaction_hits_until_it_writes_and_then_reads_its_own_write() {
+    let stage = Stage::start(ITEMS);
+    let (port, mut client) = (stage.port, stage.port.connect());
+    let begins = ["BEGIN", "START TRANSACTION ISOLATION LEVEL READ COMMITTED", "begin; savepoint early"];
+    for (write, begin) in WRITES.iter().zip(begins.iter().cycle()) {
+        client.sql(begin);
+        assert_eq!(port.await_hit(&mut client, READ).0.last(), Some(&(b'Z', b"T".to_vec())));
+        client.sql(write);
+        client.sql("SAVEPOINT late; ROLLBACK TO late");
+        assert_eq!(port.assert_relayed(&mut client, READ).text(), "new", "{write}");
+        client.sql("ROLLBACK");
+        assert_eq!(port.await_hit(&mut client, READ).text(), "old");
+    }
+}
+
+#[test]
+fn a_lock_or_an_error_ends_the_hits_of_a_transaction() {
+    let stage = Stage::start(ITEMS);
+    let (port, mut client) = (stage.port, stage.port.connect());
+    for (statement, answer) in [
+        ("SELECT id FROM items WHERE id = 1 FOR UPDATE", "old"),
+        ("SELECT id FROM items WHERE id = 1 FOR SHARE", "old"),
+        ("LOCK TABLE items", "old"),
+        ("SHOW no_such_setting", "25P02"),
+    ] {
+        port.await_hit(&mut client, READ);
+        client.sql("BEGIN");
+        client.attempt(statement);
+        assert!(port.assert_relayed(&mut client, READ).text().starts_with(answer), "{statement}");
+        client.sql("ROLLBACK");
+    }
+}
+
+#[test]
+fn a_stricter_transaction_keeps_its_snapshot() {
+    let stage = Stage::start(ITEMS);
+    let (port, mut client, mut writer) = (stage.port, stage.port.connect(), stage.port.connect());
+    let strict_default = "SET default_transaction_isolation = serializable";
+    for statements in [
+        &["BEGIN ISOLATION LEVEL REPEATABLE READ"][..],
+        &["START TRANSACTION READ ONLY, ISOLATION LEVEL SERIALIZABLE"],
+        &["BEGIN", "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"],
+        &["BEGIN", "SET transaction_isolation = 'repeatable read'"],
+        &["BEGIN ISOLATION LEVEL REPEATABLE READ", "COMMIT AND CHAIN"],
+        &["SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL REPEATABLE READ", "BEGIN"],
+        // The session's facts are first needed in a transaction that does not have its default level.
+        &[strict_default, "BEGIN ISOLATION LEVEL READ COMMITTED", READ, READ, "COMMIT", "BEGIN"],
+    ] {
+        writer.sql(RESTORE);
+        port.await_hit(&mut client, READ);
+        for statement in statements {
+            client.sql(statement);
+        }
+        assert_eq!(port.assert_relayed(&mut client, READ).text(), "old", "{statements:?}");
+        writer.sql(WRITES[0]);
+        assert_eq!(port.assert_relayed(&mut client, READ).text(), "old", "{statements:?}");
+        client.sql("COMMIT; RESET ALL");
+    }
+}
+
+#[test]
+fn a_write_skew_fails_where_the_default_level_is_serializable() {
+    let stage =
+        Stage::start(&format!("{ITEMS} ALTER DATABASE postgres SET default_transaction_isolation = serializable"));
+    let (mut clients, count) =
+        ([stage.port.connect(), stage.port.connect()], "SELECT count(*) FROM items WHERE name = 'old'");
+    for client in &mut clients {
+        client.sql("BEGIN ISOLATION LEVEL READ COMMITTED");
+        stage.port.await_hit(client, count);
+        client.sql("COMMIT");
+    }
+    for (client, id) in clients.iter_mut().zip(1..) {
+        assert_eq!((client.sql("BEGIN"), client.sql(count)).1, "5");
+        client.sql(&format!("UPDATE items SET name = 'new' WHERE id = {id}"));
+    }
+    let [first, second] = clients.map(|mut client| client.attempt("COMMIT"));
+    assert!(first.is_empty() && second.starts_with("40001"), "{first} {second}");
+}
