@@ -10,6 +10,7 @@
 //! | `secret` | a login from AWS Secrets Manager, and its rotation |
 //! | `login` | starts a session, and finds out which kind of server has answered |
 //! | `upstream` | opens the sockets on which the Postgres port relays its clients' logins |
+//! | `settings` | the settings that read replicas take from the primary |
 //! | `relay` | hands a session over to sqlx, for the catalog and the feeds |
 
 mod authenticate;
@@ -22,6 +23,7 @@ mod password;
 mod relay;
 mod reported;
 mod secret;
+pub(crate) mod settings;
 pub(crate) mod tls;
 mod upstream;
 mod url;

@@ -21,6 +21,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use crate::connect::settings::ResultSettings;
 use crate::connect::{LoginError, Purpose};
 use crate::session::{Connector, SessionError};
 pub(crate) use servers::ReturnPolicy;
@@ -76,6 +77,8 @@ pub struct Reached {
     pub(crate) host: String,
     /// The session's settings on which the result of a query can depend.
     pub(crate) settings: String,
+    /// The settings that read replicas take over.
+    pub(crate) result_settings: Arc<ResultSettings>,
     pub(crate) is_read_only: bool,
 }
 
@@ -192,6 +195,12 @@ impl Endpoint {
     /// The primary of the present generation, if a login has reached it.
     pub fn server(&self) -> Option<ServerId> {
         self.servers.lock().present().cloned()
+    }
+
+    /// The settings of the primary's sessions, or of a standby if the URL has never led to a primary.
+    pub(crate) fn result_settings(&self) -> Option<Arc<ResultSettings>> {
+        let of_primary = self.servers.lock().result_settings();
+        of_primary.or_else(|| self.connector.postgres()?.settings_at_standby())
     }
 
     /// Notes the server whose changes the feeds report, and leaves the one before it.

@@ -76,8 +76,13 @@ impl ModelSession {
             (BufReader::new(NetStream::connect(address).await.map_err(broken)?), String::new());
         stream.read_line(&mut line).await.map_err(broken)?;
         let name = line.strip_suffix('\n').ok_or_else(|| broken("the connection has ended"))?;
-        let reached =
-            Reached { server: name.into(), host: name.to_owned(), settings: String::new(), is_read_only: false };
+        let reached = Reached {
+            server: name.into(),
+            host: name.to_owned(),
+            settings: String::new(),
+            result_settings: Default::default(),
+            is_read_only: false,
+        };
         Ok(ModelSession { stream, is_ready: true, reached: (!name.is_empty()).then_some(reached) })
     }
 

@@ -1,15 +1,18 @@
 //! A database as its URL describes it, and the choice of one of its hosts.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
+use parking_lot::Mutex;
 
 use super::first_query::LastProbe;
 use super::login::{Login, LoginError, Server};
 use super::parameters::{Host, Parameters, SessionAttrs};
+use super::settings::ResultSettings;
 use crate::config::diagnostic::Diagnostic;
 use crate::session::SessionError;
 
@@ -21,6 +24,7 @@ pub struct Database {
     /// because a load may have no time left for a further host.
     silent: Vec<AtomicBool>,
     last_probe: LastProbe,
+    settings_at_standby: Mutex<Option<Arc<ResultSettings>>>,
 }
 
 /// The use of a connection.
@@ -36,18 +40,20 @@ pub struct Purpose<'a> {
     insists: bool,
     /// The time limit for each host, unless the URL has `connect_timeout`.
     pub(crate) timeout: Duration,
+    /// The settings that a session at a read replica must have.
+    pub(super) of_primary: Option<&'a ResultSettings>,
 }
 
 impl<'a> Purpose<'a> {
     /// Queries to `--origin`.
     pub(crate) fn primary(timeout: Duration) -> Self {
         let default = SessionAttrs::PreferPrimary;
-        Purpose { name: None, replicates: false, is_probe: false, default, insists: false, timeout }
+        Purpose { name: None, replicates: false, is_probe: false, default, insists: false, timeout, of_primary: None }
     }
 
     /// Queries to `--origin-replica`.
-    pub(crate) fn replica(timeout: Duration) -> Self {
-        Purpose { default: SessionAttrs::Any, ..Purpose::primary(timeout) }
+    pub(crate) fn replica(timeout: Duration, of_primary: Option<&'a ResultSettings>) -> Self {
+        Purpose { default: SessionAttrs::Any, of_primary, ..Purpose::primary(timeout) }
     }
 
     /// A login that only shows which server the URL leads to.
@@ -71,11 +77,16 @@ impl Database {
     pub fn parse(url: &str) -> Result<Self, String> {
         let parameters = Parameters::parse(url, &|name| std::env::var(name).ok())?;
         let silent = parameters.hosts.iter().map(|_| AtomicBool::new(false)).collect();
-        Ok(Database { silent, parameters, last_probe: LastProbe::default() })
+        Ok(Database { silent, parameters, last_probe: LastProbe::default(), settings_at_standby: Mutex::default() })
     }
 
     pub fn user(&self) -> &str {
         &self.parameters.user
+    }
+
+    /// The settings of the last login that has reached a standby.
+    pub(crate) fn settings_at_standby(&self) -> Option<Arc<ResultSettings>> {
+        self.settings_at_standby.lock().clone()
     }
 
     /// The most connections that the URL allows.
@@ -137,6 +148,9 @@ impl Database {
         let last_probe = purpose.is_probe.then_some(&self.last_probe);
         let result = tokio::time::timeout(limit, Login::at(host, &self.parameters, purpose, last_probe)).await;
         silence.is_silent = result.is_err();
+        if let Ok(Ok(Login { reached: None, result_settings, .. })) = &result {
+            *self.settings_at_standby.lock() = Some(Arc::clone(result_settings));
+        }
         let late = || SessionError::Unreachable(format!("no answer within {limit:?}"));
         result.unwrap_or_else(|_| Err(LoginError { error: late(), has_answered: false }))
     }

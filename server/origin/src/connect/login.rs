@@ -17,6 +17,7 @@ use super::parameters::{Host, Parameters};
 use super::password::{self, Password};
 use super::relay;
 use super::secret::Secret;
+use super::settings::ResultSettings;
 use super::url::without_password_in;
 use super::wire::{DialError, Wire};
 use crate::endpoint::Reached;
@@ -38,6 +39,8 @@ pub struct Login {
     pub search_path: String,
     /// The settings that the session needs and does not have yet, by name and value.
     pub(crate) settings: Vec<(&'static str, String)>,
+    /// The values that the session has with these, unless it is at a read replica.
+    pub(super) result_settings: Arc<ResultSettings>,
     statement_cache_capacity: Option<usize>,
 }
 
@@ -161,6 +164,7 @@ impl Login {
         mut wire: Wire,
         announced: Option<i32>,
         Account { user, parameters, .. }: Account<'_>,
+        purpose: &Purpose<'_>,
         last_probe: Option<&LastProbe>,
     ) -> Result<Self, SessionError> {
         let row = <[String; 15]>::try_from(first_query::row(&mut wire, last_probe).await?);
@@ -178,7 +182,13 @@ impl Login {
         let is_read_only_for_all = is_standby || is_read_only && is_set_for_role != "t";
         let server = Server { is_standby, is_read_only, is_read_only_for_all, is_proxied };
         let with_schema = parameters.schema.as_deref().map(|schema| with_first(schema, &path));
-        let mut settings = Vec::from_iter(with_schema.clone().map(|path| ("search_path", path)));
+        let search_path = with_schema.clone().unwrap_or(path);
+        let result_settings = Arc::new(ResultSettings::read(&of_session, &search_path)?);
+        let mut settings = Vec::from_iter(with_schema.map(|path| ("search_path", path)));
+        for setting in purpose.of_primary.iter().flat_map(|it| it.to_apply(&result_settings, !is_proxied)) {
+            settings.retain(|(name, _)| *name != setting.0);
+            settings.push(setting);
+        }
         // Alternating users act as one role, so that rights, policies and owners stay the same.
         if user != parameters.user {
             settings.push(("role", parameters.user.clone()));
@@ -200,11 +210,11 @@ impl Login {
             host: format!("{address} {port}"),
             // A pooler's sessions can differ from each other for hours.
             settings: if is_proxied { of_catalog } else { of_catalog + &of_session },
+            result_settings: Arc::clone(&result_settings),
             is_read_only: is_read_only_for_all,
         });
-        let (search_path, statement_cache_capacity) =
-            (with_schema.unwrap_or(path), parameters.statement_cache_capacity);
-        Ok(Login { wire, server, reached, started, search_path, settings, statement_cache_capacity })
+        let statement_cache_capacity = parameters.statement_cache_capacity;
+        Ok(Login { wire, server, reached, started, search_path, settings, result_settings, statement_cache_capacity })
     }
 
     /// Runs a statement, and returns the columns of its last row.
@@ -278,7 +288,7 @@ async fn attempt(
             if code == NOT_AUTHORIZED || message.contains("SSL"));
         Refusal { may_be_encryption: has_alternative && is_refused, ..Refusal::new(error, wire.has_received) }
     })?;
-    Login::examine(wire, announced, account, last_probe).await.map_err(|error| Refusal::new(error, true))
+    Login::examine(wire, announced, account, purpose, last_probe).await.map_err(|error| Refusal::new(error, true))
 }
 
 impl LoginError {

@@ -1,9 +1,11 @@
 //! Decides whether a node moves to the server that a login has reached.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Reached, ServerId};
+use crate::connect::settings::ResultSettings;
 
 /// How long a former primary is refused. After a switchover, caches of the DNS can still return its
 /// address, and nodes must not alternate between the two servers.
@@ -64,6 +66,10 @@ impl Servers {
 
     pub(super) fn followed(&self) -> Option<&ServerId> {
         self.followed.as_ref()
+    }
+
+    pub(super) fn result_settings(&self) -> Option<Arc<ResultSettings>> {
+        self.last.as_ref().map(|last| Arc::clone(&last.result_settings))
     }
 
     pub(super) fn has_other_settings(&self, reached: &Reached) -> bool {
@@ -139,7 +145,13 @@ mod tests {
     /// The name is that of the host, and a digit for each restart.
     fn writable(name: &str) -> Reached {
         let host = name.trim_end_matches(char::is_numeric).to_owned();
-        Reached { server: name.into(), host, settings: String::new(), is_read_only: false }
+        Reached {
+            server: name.into(),
+            host,
+            settings: String::new(),
+            result_settings: Arc::default(),
+            is_read_only: false,
+        }
     }
 
     fn read_only(name: &str) -> Reached {

@@ -127,19 +127,27 @@ impl Target {
 
     /// As [`Self::connect`], for a session that must end with its generation.
     pub(crate) async fn log_in(&self) -> Result<(OriginSession, Generation), SessionError> {
-        let (began, generation) = (Instant::now(), self.primary.generation());
-        let session = Box::pin(self.endpoint.connector.connect(self.purpose())).await?;
-        match self.role() {
-            TargetRole::Primary => self.primary.admit(session.reached(), began).map(|it| (session, it)),
-            TargetRole::Replica => Ok((session, generation)),
+        if self.role() == TargetRole::Replica {
+            return Box::pin(self.log_in_at_replica()).await;
         }
+        let began = Instant::now();
+        let session = Box::pin(self.endpoint.connector.connect(Purpose::primary(self.limits.timeout))).await?;
+        self.primary.admit(session.reached(), began).map(|generation| (session, generation))
     }
 
-    fn purpose(&self) -> Purpose<'static> {
-        match self.role() {
-            TargetRole::Primary => Purpose::primary(self.limits.timeout),
-            TargetRole::Replica => Purpose::replica(self.limits.timeout),
+    /// The session gets the primary's settings. If these change, so does the generation.
+    async fn log_in_at_replica(&self) -> Result<(OriginSession, Generation), SessionError> {
+        let has_settings = self.primary.connector.postgres().is_some();
+        if has_settings && self.primary.result_settings().is_none() {
+            self.primary.probe(Instant::now()).await;
         }
+        let (generation, settings) = (self.primary.generation(), self.primary.result_settings());
+        if has_settings && settings.is_none() {
+            let reason = "a replica needs the settings of the primary, which has not answered since the node started";
+            return Err(SessionError::Unreachable(reason.to_owned()));
+        }
+        let purpose = Purpose::replica(self.limits.timeout, settings.as_deref());
+        Ok((self.endpoint.connector.connect(purpose).await?, generation))
     }
 
     /// A place for a further connection, if more permits wait than logins are under way, and the

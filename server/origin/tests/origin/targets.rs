@@ -85,3 +85,47 @@ async fn loads_succeed_although_a_replica_does_not_exist() {
     assert!(replica.openings > 0 && !replica.last_failure.is_empty(), "{replica:?}");
     origin.close().await;
 }
+
+#[tokio::test]
+async fn a_replica_loads_with_the_settings_of_the_primary() {
+    let postgres = shop::postgres().await;
+    postgres
+        .sql("postgres", "CREATE SCHEMA other; CREATE TABLE other.products AS SELECT 1 AS id, 'other' AS name")
+        .await;
+    let settings = [
+        ("timezone", "Asia/Tokyo"),
+        ("datestyle", "German"),
+        ("intervalstyle", "iso_8601"),
+        ("bytea_output", "escape"),
+        ("default_text_search_config", "pg_catalog.german"),
+        ("search_path", "other"),
+    ];
+    let standby = postgres.standby_with(&settings).await;
+    postgres.catch_up(&standby).await;
+    let sql = "SELECT concat_ws(' ', name, to_timestamp(0), '01/02/2020'::text::date, make_interval(days => id::int), \
+               'a'::bytea, to_tsvector('the houses')) FROM products WHERE id = $1";
+    let mut values = Vec::new();
+    for (replicas, target) in [(Vec::new(), PRIMARY), (vec![standby.url("postgres")], REPLICA)] {
+        let config = OriginConfig { replicas, ..shop::long_timeout(&postgres) };
+        let origin = shop::origin(config, vec![shop::group("all", "all:{id}", sql, "string")]).await;
+        let loaded = load(&origin, "all:1").await.unwrap();
+        assert_eq!(loaded.target, target);
+        values.push(loaded.value);
+        origin.close().await;
+    }
+    assert_eq!(values[0], values[1]);
+}
+
+#[tokio::test]
+async fn a_replica_is_not_used_before_the_primary_has_answered() {
+    let mut postgres = shop::postgres().await;
+    let standby = postgres.standby().await;
+    postgres.catch_up(&standby).await;
+    let config = OriginConfig { replicas: vec![standby.url("postgres")], ..shop::long_timeout(&postgres) };
+    postgres.stop().await;
+    let origin = shop::origin(config, vec![shop::names()]).await;
+    assert!(load(&origin, "name:1").await.is_err());
+    postgres.start_again().await;
+    wait_until_loadable(&origin, "name:1").await;
+    origin.close().await;
+}
