@@ -5,6 +5,7 @@ pub(super) mod derived;
 pub(super) mod learned;
 pub(super) mod pace;
 pub(super) mod parents;
+pub(super) mod profiles;
 pub(super) mod storage;
 pub(super) mod tables;
 pub(super) mod watch;

@@ -2,6 +2,7 @@
 
 pub use crate::config::FEED_ORIGIN;
 pub use crate::config::script::create_index;
+pub use crate::connect::settings::is_result_setting;
 pub use crate::connect::tls::{Pem, TlsFiles, Verify, handshake};
 pub use crate::connect::{Database, Login, Purpose, Wire, classified, without_password};
 pub use crate::endpoint::{Endpoint, FeedToken, Generation, Probe, ProbeOutcome, Reached};
@@ -11,6 +12,7 @@ pub use crate::load::preload::keys as preloaded_keys;
 pub use crate::load::shared::GroupLoad;
 pub use crate::origin::ParsedConfig;
 pub use crate::postgres::{Catalog, LargeScan, PostgresSession, TypedQuery, place_among, printed_uuid, session_error};
+pub use crate::postgres::{is_checked_for_time, is_relative_time};
 pub use crate::rule::filter::{Accepted, Filter};
 pub use crate::rule::fold::{ARRAY, Element, Fold};
 pub use crate::rule::keying::Form;

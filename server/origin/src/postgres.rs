@@ -45,6 +45,7 @@ mod write_statements;
 mod writes;
 
 pub use catalog::{Catalog, session_error};
+pub use context::is_checked_for_time;
 pub use describe::place_among;
 pub use estimate::LargeScan;
 pub use parameter::printed_uuid;

@@ -16,6 +16,8 @@ use sqlx::Row;
 use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::types::Json;
 
+use super::derived::Need;
+use super::profiles::CheckedProfile;
 use super::storage::{Storage, empty_among};
 
 /// Computes the sums of definitions.
@@ -29,7 +31,8 @@ const RELATIONS: i64 = 1259;
 const DATABASE: Object = Object(0);
 
 /// The objects of users that have one of the names in `$1`. Postgres' own objects have oids below
-/// 16384, and of these, only the configurations of text search are altered in practice.
+/// 16384, and of these, only the configurations of text search are altered in practice. A function
+/// of text search stands for all configurations of users, because a parameter can name any of them.
 const NAMED: &str = concat!(
     "SELECT (o.catalog::oid::int8 << 32) + o.oid::int8, o.name::text, s.nspname::text, s.nspname = ANY ('pg_catalog'::name || ",
     schemas_of_loads!(),
@@ -42,12 +45,14 @@ const NAMED: &str = concat!(
         WHERE typname = ANY ($1::text[]::name[]) AND typtype IN ('e', 'd')
         UNION ALL SELECT tableoid, oid, collname, collnamespace FROM pg_catalog.pg_collation WHERE collname = ANY ($1::text[]::name[])
         UNION ALL SELECT tableoid, oid, cfgname, cfgnamespace FROM pg_catalog.pg_ts_config WHERE cfgname = ANY ($1::text[]::name[])
+        UNION ALL SELECT c.tableoid, c.oid, word, 11 FROM pg_catalog.pg_ts_config c, unnest($1::text[]::name[]) word
+        WHERE c.oid >= 16384 AND word ~ 'to_ts(query|vector)$|^ts_headline$'
         UNION ALL SELECT tableoid, oid, dictname, dictnamespace FROM pg_catalog.pg_ts_dict WHERE dictname = ANY ($1::text[]::name[])
     ) o JOIN pg_catalog.pg_namespace s ON s.oid = o.schema WHERE o.oid >= 16384 OR o.catalog = 3602"
 );
 
-/// For each [`Object`] in `$1`: its stamp, the objects that it uses, the body of a function, and the
-/// [`Storage`] of a table.
+/// For each [`Object`] in `$1`: its stamp, the objects that it uses, the body and the settings of a
+/// function, and the [`Storage`] of a table.
 ///
 /// A stamp is made of the `xmin` of catalog rows, which changes with each change of the row. So the
 /// stamp also shows a change that was undone before the next check. A table's own row in `pg_class`
@@ -91,13 +96,16 @@ const DESCRIBED: &str = "
         ARRAY(SELECT (refclassid::int8 << 32) + refobjid::int8 FROM pg_catalog.pg_depend
             WHERE classid = 1255 AND objid = p.oid AND refobjid >= 16384
             UNION SELECT (1260::int8 << 32) + p.proowner::int8 WHERE p.prosecdef),
-        convert_to(p.prosrc, 'SQL_ASCII'), NULL
+        convert_to(concat_ws(' ', p.prosrc, array_to_string(p.proconfig, ' ')), 'SQL_ASCII'), NULL
     FROM asked JOIN pg_catalog.pg_proc p ON p.oid = asked.oid WHERE asked.catalog = 1255
     UNION ALL
-    SELECT asked.id, ARRAY(SELECT xmin FROM pg_catalog.pg_enum WHERE enumtypid = t.oid ORDER BY oid)::text,
+    SELECT asked.id, (ARRAY(SELECT xmin FROM pg_catalog.pg_enum WHERE enumtypid = t.oid ORDER BY oid)
+            || ARRAY(SELECT xmin FROM pg_catalog.pg_constraint WHERE contypid = t.oid ORDER BY oid))::text,
         ARRAY(SELECT (catalog::int8 << 32) + oid::int8
             FROM (VALUES (1247, t.typelem), (1247, t.typbasetype), (1259, t.typrelid),
-                (1247, (SELECT rngsubtype FROM pg_catalog.pg_range WHERE rngtypid = t.oid))) AS part(catalog, oid) WHERE oid >= 16384),
+                (1247, (SELECT rngsubtype FROM pg_catalog.pg_range WHERE rngtypid = t.oid))) AS part(catalog, oid) WHERE oid >= 16384
+            UNION SELECT (1255::int8 << 32) + refobjid::int8 FROM pg_catalog.pg_constraint k
+            JOIN pg_catalog.pg_depend ON classid = k.tableoid AND objid = k.oid WHERE contypid = t.oid AND refclassid = 1255),
         NULL, NULL
     FROM asked JOIN pg_catalog.pg_type t ON t.oid = asked.oid WHERE asked.catalog = 1247
     UNION ALL
@@ -129,6 +137,8 @@ pub(crate) struct Uses {
     pub(crate) objects: Vec<Object>,
     /// The possible names of further objects.
     pub(crate) words: BTreeSet<String>,
+    /// Set for a query from the Postgres port. Its search path also applies to the functions that it calls.
+    pub(crate) profile: Option<CheckedProfile>,
 }
 
 /// The objects that the groups of a feed use, directly or through other objects.
@@ -140,6 +150,12 @@ pub(crate) struct Definitions {
     /// is of a kind that changes no value.
     described: BTreeMap<Object, (String, Uses)>,
     storages: BTreeMap<Object, Storage>,
+    /// The roles of the profiles.
+    pub(crate) roles: BTreeSet<String>,
+    /// The oids of the schemas that follow another one in the search path of a profile.
+    pub(crate) later_schemas: BTreeSet<i64>,
+    /// The oids of the functions that these roles must be allowed to call, including Postgres' own.
+    called: BTreeSet<i64>,
 }
 
 /// The objects whose changes have changed no value, each with its former stamp if it had one.
@@ -158,12 +174,16 @@ impl Definitions {
     pub(crate) async fn look_up(connection: &mut PgConnection, roots: &[&Uses]) -> Result<Self, sqlx::Error> {
         let mut found = Definitions::default();
         let mut newest: Vec<Object> = Vec::new();
+        for profile in roots.iter().filter_map(|root| root.profile.as_ref()) {
+            found.add_profile(profile);
+        }
+        let path = roots.iter().flat_map(|root| root.path()).map(|(name, _)| name).collect();
         let mut roots = roots;
         loop {
             let words = found.uses(roots, &newest).flat_map(|uses| &uses.words);
             let words: BTreeSet<String> = words.filter(|word| !found.named.contains_key(*word)).cloned().collect();
             found.name(connection, words).await?;
-            let objects = found.uses(roots, &newest).flat_map(|uses| found.resolve(uses));
+            let objects = found.uses(roots, &newest).flat_map(|uses| found.resolve(uses, &path));
             let objects: BTreeSet<Object> = objects.filter(|object| !found.described.contains_key(object)).collect();
             if objects.is_empty() {
                 return Ok(found);
@@ -178,6 +198,9 @@ impl Definitions {
         self.named.extend(later.named);
         self.described.extend(later.described);
         self.storages.extend(later.storages);
+        self.roles.extend(later.roles);
+        self.later_schemas.extend(later.later_schemas);
+        self.called.extend(later.called);
     }
 
     /// True if `other` has all these objects.
@@ -193,6 +216,9 @@ impl Definitions {
     /// The sum without the harmless changes.
     pub(crate) fn sum_before(&self, root: &Uses, harmless: &HarmlessChanges) -> u64 {
         let mut sum = SUM.digest();
+        for (_, schema) in root.path() {
+            sum.update(&schema.to_be_bytes());
+        }
         for (object, stamp) in self.reached_from(root) {
             let Some(stamp) = harmless.get(&object).map_or(Some(stamp), Option::as_ref) else { continue };
             sum.update(&object.0.to_be_bytes());
@@ -236,7 +262,7 @@ impl Definitions {
 
     /// The oids of all objects, without their catalogs.
     pub(crate) fn oids(&self) -> Vec<i64> {
-        self.described.keys().map(|object| object.oid()).collect()
+        self.described.keys().map(|object| object.oid()).chain(self.called.iter().copied()).collect()
     }
 
     /// All words that were looked up.
@@ -246,14 +272,22 @@ impl Definitions {
 
     /// The objects that `root` uses, directly or through other objects, with their stamps.
     fn reached_from(&self, root: &Uses) -> BTreeMap<Object, &String> {
-        let (mut reached, mut next) = (BTreeMap::new(), self.resolve(root).collect::<Vec<_>>());
+        let path = root.path().iter().map(|(name, _)| name).collect();
+        let (mut reached, mut next) = (BTreeMap::new(), self.resolve(root, &path).collect::<Vec<_>>());
         while let Some(object) = next.pop() {
             let Some((stamp, uses)) = self.described.get(&object) else { continue };
             if reached.insert(object, stamp).is_none() {
-                next.extend(self.resolve(uses));
+                next.extend(self.resolve(uses, &path));
             }
         }
         reached
+    }
+
+    fn add_profile(&mut self, profile: &CheckedProfile) {
+        self.roles.insert(profile.role.clone());
+        self.later_schemas.extend(profile.path.iter().skip(1).map(|(_, oid)| oid));
+        let function = |need: &Need| if let Need::Execute(oid) = need { Some(i64::from(*oid)) } else { None };
+        self.called.extend(profile.needs.iter().filter_map(function));
     }
 
     fn uses<'d>(&'d self, roots: &'d [&Uses], objects: &'d [Object]) -> impl Iterator<Item = &'d Uses> {
@@ -261,11 +295,12 @@ impl Definitions {
         roots.iter().copied().chain(described.map(|(_, uses)| uses))
     }
 
-    /// The objects of `uses`. A word stands for an object in the search path, or in a schema that
-    /// the same text names. Other schemas may have thousands of tables with the same name.
-    fn resolve<'d>(&'d self, uses: &'d Uses) -> impl Iterator<Item = Object> {
+    /// The objects of `uses`. A word stands for an object in the search path of the loads or in a profile's
+    /// `path`, or in a schema that the same text names. Other schemas may have thousands of tables with the same name.
+    fn resolve<'d>(&'d self, uses: &'d Uses, path: &'d BTreeSet<&String>) -> impl Iterator<Item = Object> {
         let named = uses.words.iter().filter_map(|word| self.named.get(word)).flatten();
-        let named = named.filter(|named| named.is_in_path || uses.words.contains(&named.schema));
+        let named = named
+            .filter(|named| named.is_in_path || path.contains(&named.schema) || uses.words.contains(&named.schema));
         named.map(|named| named.object).chain(uses.objects.iter().copied()).chain([DATABASE])
     }
 
@@ -309,6 +344,10 @@ impl Object {
 }
 
 impl Uses {
+    fn path(&self) -> &[(String, i64)] {
+        self.profile.as_ref().map_or(&[], |profile| &profile.path)
+    }
+
     fn read(row: &PgRow) -> Result<Uses, sqlx::Error> {
         let objects = row.try_get::<Vec<i64>, _>(2)?.into_iter().map(Object).collect();
         // The body comes as bytes, because a database in SQL_ASCII can have any bytes in it.
@@ -317,6 +356,7 @@ impl Uses {
         Ok(Uses {
             objects,
             words: words.into_iter().filter(|word| !word.contains(char::REPLACEMENT_CHARACTER)).collect(),
+            profile: None,
         })
     }
 }

@@ -6,6 +6,8 @@
 //! | module | content |
 //! |---|---|
 //! | `analyzer`, `schema` | get the query's tree, and the tables, views and functions that it names |
+//! | `function`, `body`, `types`, `safe` | what the result of a function or a cast depends on |
+//! | `needs` | the privileges that a query needs; pure |
 //! | `tree`, `constant` | the format of a tree; pure |
 //! | `walk`, `term`, `operator`, `facts` | the uses of tables, and the conditions that select their rows; pure |
 //! | `paths` | the way from each use to the captures, with the proof; pure |
@@ -16,18 +18,23 @@
 //! | `review` | the findings for `forebay check` and for the log |
 
 mod analyzer;
+mod body;
 mod constant;
 mod deriver;
 mod facts;
+mod function;
 mod kinds;
 mod lists;
+mod needs;
 mod operator;
 mod paths;
 mod review;
 mod rules;
+mod safe;
 mod schema;
 mod term;
 mod tree;
+mod types;
 mod walk;
 
 pub use kinds::RuleKind;
@@ -36,4 +43,5 @@ pub use analyzer::QueryAnalyzer;
 pub use deriver::is_blind_spot;
 pub(crate) use deriver::{Deriver, is_passing};
 pub use lists::ReviewFindings;
+pub(crate) use needs::Need;
 pub use review::review;

@@ -19,7 +19,8 @@ use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use super::definitions::{Definitions, Object, SUM, Uses, words_of};
-use super::derived::{Deriver, is_passing};
+use super::derived::{Deriver, Need, is_passing};
+use super::profiles::{self, CheckedProfile};
 use crate::objects::identity::{Identities, Member};
 use found::{Found, FoundColumn};
 use queries::{COLUMNS, TABLES};
@@ -142,7 +143,13 @@ impl CatalogSnapshot {
         deriver: &Deriver,
         identities: &Identities,
     ) -> Result<(CatalogSnapshot, Vec<u64>), SessionError> {
-        let groups: Vec<GroupConfig> = groups.iter().map(|group| deriver.with_rules(group)).collect();
+        let profiles = profiles::check(connection, groups, deriver).await.map_err(session_error)?;
+        let refusals = || profiles.iter().map(|profile| profile.as_ref().and_then(|it| it.refusal.as_ref()));
+        // The feed follows no table for a role that may not run the query.
+        let with_rules = |(group, refusal): (&&GroupConfig, Option<_>)| {
+            if refusal.is_some() { GroupConfig::clone(group) } else { deriver.with_rules(group) }
+        };
+        let groups: Vec<GroupConfig> = groups.iter().zip(refusals()).map(with_rules).collect();
         let named: BTreeSet<&TableName> =
             groups.iter().flat_map(|group| &group.invalidated_by).map(|i| &i.table).collect();
         let texts: Vec<String> = named.iter().map(ToString::to_string).collect();
@@ -172,7 +179,11 @@ impl CatalogSnapshot {
             Vec::new()
         };
         let mut catalog = CatalogSnapshot { to_alter, ..CatalogSnapshot::of(&groups, &found, feed, deriver) };
-        let uses: Vec<Uses> = groups.iter().map(|group| uses_of(group, &found)).collect();
+        for (group, refusal) in groups.iter().zip(refusals()).filter_map(|(group, it)| Some((group, it?))) {
+            catalog.covered.remove(&group.name);
+            catalog.diagnostics.push(group.diagnostic("load", refusal, ""));
+        }
+        let uses: Vec<Uses> = groups.iter().zip(profiles).map(|(group, it)| uses_of(group, it, &found)).collect();
         let roots: Vec<&Uses> = uses.iter().collect();
         catalog.definitions = Arc::new(Definitions::look_up(connection, &roots).await.map_err(session_error)?);
         let sums: Vec<u64> = uses.iter().map(|uses| catalog.definitions.sum(uses)).collect();
@@ -418,12 +429,24 @@ pub(crate) fn is_of_former_table(diagnostic: &Diagnostic, groups: &[GroupConfig]
 }
 
 /// The tables that a group names, and the words of its queries.
-fn uses_of(group: &GroupConfig, found: &BTreeMap<String, Found>) -> Uses {
+fn uses_of(group: &GroupConfig, profile: Option<CheckedProfile>, found: &BTreeMap<String, Found>) -> Uses {
     let named = || group.invalidated_by.iter().map(|named| &named.table);
     let tables = named().filter_map(|table| found.get(&table.to_string()));
     let mut words = words_of(&group.load);
     words.extend(group.load_many.iter().flat_map(|query| words_of(query)));
     // With these words, the feed notices when a missing table appears.
     words.extend(named().flat_map(|table| table.schema.iter().chain([&table.name])).cloned());
-    Uses { objects: tables.map(|table| Object::relation(table.oid)).collect(), words }
+    let mut objects = Vec::from_iter(tables.map(|table| Object::relation(table.oid)));
+    if let Some(profile) = &group.profile {
+        words.extend(profiles::schemas_of(profile));
+        words.extend(profile.settings.get("default_text_search_config").into_iter().flat_map(|name| words_of(name)));
+    }
+    for need in profile.iter().flat_map(|profile| &profile.needs) {
+        match need {
+            Need::Select { table, column: None, .. } => objects.push(Object::relation((*table).into())),
+            Need::Usage(schema) => drop(words.insert(schema.clone())),
+            _ => {}
+        }
+    }
+    Uses { objects, words, profile }
 }

@@ -42,13 +42,16 @@ const WAIT_PER_UNFINISHED: u32 = 5;
 const WAITS_IF_BUSY: u32 = 6;
 
 /// A text that changes with the catalog rows of the objects with the oids `$1` or the names `$2`.
-/// The query uses indexes, so its time does not depend on the number of other objects.
+/// The query uses indexes, so its time does not depend on the number of other objects. `$3` has the roles
+/// of the profiles, and `$4` their [later schemas](Definitions::later_schemas).
 const VERSIONS: &str = concat!(
-    "WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names, ",
+    "WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names, $4::int8[] AS later, ",
     schemas_of_loads!(),
     " AS path)
-    SELECT concat_ws(' ', (SELECT path FROM asked), count(*), sum(xmin::text::int8),
-        ARRAY(SELECT (oid, rolsuper, rolbypassrls) FROM pg_catalog.pg_roles WHERE rolsuper OR rolbypassrls OR NOT rolinherit)) FROM (
+    SELECT concat_ws(' ', (SELECT path FROM asked), (SELECT later FROM asked), count(*), sum(xmin::text::int8),
+        ARRAY(SELECT (oid, rolname, rolsuper, rolbypassrls, rolinherit) FROM pg_catalog.pg_roles
+            WHERE rolsuper OR rolbypassrls OR NOT rolinherit OR rolname = ANY ($3::text[]::name[])),
+        (SELECT datdba FROM pg_catalog.pg_database WHERE datname = current_database())) FROM (
         SELECT c.xmin FROM asked, pg_catalog.pg_class c WHERE c.oid = ANY (oids)
         UNION ALL SELECT c.xmin FROM asked, pg_catalog.pg_class c WHERE relname = ANY (names) AND relpersistence <> 't'
         UNION ALL SELECT a.xmin FROM asked, pg_catalog.pg_attribute a WHERE attrelid = ANY (oids) AND attnum > 0
@@ -60,6 +63,8 @@ const VERSIONS: &str = concat!(
         UNION ALL SELECT p.xmin FROM asked, pg_catalog.pg_proc p WHERE p.oid = ANY (oids)
         UNION ALL SELECT p.xmin FROM asked, pg_catalog.pg_proc p WHERE proname = ANY (names)
         UNION ALL SELECT t.xmin FROM asked, pg_catalog.pg_type t WHERE t.oid = ANY (oids)
+        UNION ALL SELECT t.xmin FROM asked, pg_catalog.pg_type t WHERE typname = ANY (names) AND typtype IN ('e', 'd')
+        UNION ALL SELECT c.xmin FROM asked, pg_catalog.pg_constraint c WHERE contypid = ANY (oids)
         UNION ALL SELECT e.xmin FROM asked, pg_catalog.pg_enum e WHERE enumtypid = ANY (oids)
         UNION ALL SELECT c.xmin FROM asked, pg_catalog.pg_collation c WHERE collname = ANY (names)
         UNION ALL SELECT m.xmin FROM asked, pg_catalog.pg_ts_config_map m WHERE mapcfg = ANY (oids)
@@ -75,29 +80,34 @@ const VERSIONS: &str = concat!(
 );
 
 /// Writes a query like [`VERSIONS`] for the rows whose changes do not renew the probe: those of
-/// publications, casts, functions, enums and text search, of the roles if a table has row-level
-/// security or learned queries have a login, and the names that a new function or table could take over. It has only the parts that
-/// can find rows.
+/// publications, casts, functions, enums, domains and text search, of the roles if a table has row-level
+/// security or learned queries have a login or a profile, and the names that a new function, table or
+/// type could take over. It has only the parts that can find rows. The database's owner is a member of
+/// `pg_database_owner`.
 const OTHERS: &str = concat!(
-    "WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names)
+    "WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names,
+        $4::int8[]::oid[] || ARRAY(SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = ANY ((",
+    schemas_of_loads!(),
+    ")[2:])) AS later)
     SELECT 'SELECT ARRAY(SELECT xmin FROM pg_catalog.pg_publication UNION ALL SELECT xmin FROM pg_catalog.pg_cast WHERE oid >= 16384'
         || coalesce(string_agg(format(' UNION ALL SELECT xmin FROM pg_catalog.%s = ANY (%L)', part, list), ''), '') || ')::text'
         || CASE WHEN EXISTS (SELECT FROM asked, pg_catalog.pg_class WHERE oid = ANY (oids) AND relrowsecurity)
-        OR current_setting('forebay.role_of_queries', true) <> '' THEN
-            ' || ARRAY(SELECT xmin FROM pg_catalog.pg_auth_members)::text || ARRAY(SELECT (oid, rolsuper, rolbypassrls)
-                FROM pg_catalog.pg_roles WHERE rolsuper OR rolbypassrls OR NOT rolinherit)::text' ELSE '' END
+        OR current_setting('forebay.role_of_queries', true) <> '' OR $3::text[] <> '{}' THEN format(
+            ' || ARRAY(SELECT xmin FROM pg_catalog.pg_auth_members)::text || ARRAY(SELECT (oid, rolname, rolsuper, rolbypassrls, rolinherit)
+                FROM pg_catalog.pg_roles WHERE rolsuper OR rolbypassrls OR NOT rolinherit OR rolname = ANY (%L))::text
+                || (SELECT datdba FROM pg_catalog.pg_database WHERE datname = current_database())::text', $3) ELSE '' END
     FROM asked, LATERAL (VALUES
         ('pg_proc WHERE oid', ARRAY(SELECT oid::text FROM pg_catalog.pg_proc WHERE oid = ANY (oids))),
         ('pg_enum WHERE enumtypid', ARRAY(SELECT DISTINCT enumtypid::text FROM pg_catalog.pg_enum WHERE enumtypid = ANY (oids))),
+        ('pg_constraint WHERE contypid', ARRAY(SELECT oid::text FROM pg_catalog.pg_type WHERE oid = ANY (oids) AND typtype = 'd')),
         ('pg_ts_config_map WHERE mapcfg', ARRAY(SELECT oid::text FROM pg_catalog.pg_ts_config WHERE oid = ANY (oids))),
         ('pg_ts_dict WHERE oid', ARRAY(SELECT oid::text FROM pg_catalog.pg_ts_dict WHERE oid = ANY (oids))),
         ('pg_collation WHERE collname', ARRAY(SELECT collname::text FROM pg_catalog.pg_collation WHERE collname = ANY (names) AND oid >= 16384)),
         ('pg_proc WHERE pronamespace > 11 AND proname', ARRAY(SELECT DISTINCT proname::text FROM pg_catalog.pg_proc WHERE proname = ANY (names))),
-        ('pg_class WHERE relpersistence <> ''t'' AND relname', ARRAY(SELECT relname::text FROM pg_catalog.pg_class c
-            JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace
-            WHERE relname = ANY (names) AND nspname = ANY ((",
-    schemas_of_loads!(),
-    ")[2:])))
+        ('pg_class WHERE relpersistence <> ''t'' AND relname', ARRAY(SELECT DISTINCT relname::text FROM pg_catalog.pg_class
+            WHERE relname = ANY (names) AND relnamespace = ANY (later))),
+        ('pg_type WHERE typname', ARRAY(SELECT DISTINCT typname::text FROM pg_catalog.pg_type
+            WHERE typname = ANY (names) AND typnamespace = ANY (later) AND typtype IN ('e', 'd')))
     ) parts(part, list) WHERE list <> '{}'"
 );
 
@@ -331,6 +341,9 @@ impl CatalogWatch {
 
     async fn ask(&self, control: &mut PgConnection, sql: &'static str) -> Result<String, SessionError> {
         let query = sqlx::query_scalar(sql).bind(self.definitions.oids()).bind(self.definitions.words());
+        let query = query
+            .bind(Vec::from_iter(&self.definitions.roles))
+            .bind(Vec::from_iter(self.definitions.later_schemas.iter().copied()));
         query.fetch_one(control).await.map_err(session_error)
     }
 }

@@ -31,6 +31,11 @@ impl Context {
     }
 }
 
+/// True if no value is cached for a key in which this parameter is a word such as `today`.
+pub fn is_checked_for_time(tokens: &[&str], number: usize) -> bool {
+    Context::of(tokens, number).may_be_time
+}
+
 fn is_plain(before: &[&str], after: &[&str]) -> bool {
     match (before, after) {
         ([.., "<" | ">"] | [.., "<" | ">", "="], _) => false,

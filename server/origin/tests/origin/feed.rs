@@ -12,6 +12,7 @@ mod definitions;
 mod history;
 mod notify;
 mod origin;
+mod profiles;
 mod publication;
 mod rows;
 mod safety;

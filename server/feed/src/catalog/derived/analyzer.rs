@@ -7,14 +7,19 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use forebay_origin::GroupConfig;
-use forebay_origin::internals::{Catalog, Query, SessionError, Spelling, USE_OWN_PATH, USE_PATH_OF_LOADS, place_among};
+use forebay_origin::internals::{
+    Catalog, Query, SessionError, Spelling, USE_OWN_PATH, USE_PATH_OF_LOADS, is_checked_for_time, place_among,
+};
+use forebay_origin::{GroupConfig, Profile};
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
 
+use super::body::Names;
+use super::needs;
 use super::rules::Analysis;
 use super::schema::{COLLATIONS, Schema};
 use super::walk::{CAPTURES, CaptureType, Parsed, Use, Walked, walk};
+use crate::catalog::profiles::schemas_of;
 
 /// The time limit for the login, and for one group.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -28,7 +33,8 @@ const SETTINGS: &str = "SET LOCAL lock_timeout = 100; SET LOCAL jit = off; ";
 /// A session at the primary, with the role and the search path of the loads.
 pub struct QueryAnalyzer {
     session: Catalog,
-    schema: Schema,
+    /// By the result of [`use_path`], on which the bodies of functions depend.
+    schemas: HashMap<String, Schema>,
 }
 
 /// The type of a parameter. For an array, `name` and `is_enum` describe its elements.
@@ -44,10 +50,7 @@ struct ParameterType {
 
 impl QueryAnalyzer {
     pub async fn connect(url: &str) -> Result<QueryAnalyzer, SessionError> {
-        Ok(QueryAnalyzer {
-            session: Catalog::connect(url, TIME_LIMIT).await?.with(SETTINGS),
-            schema: Schema::default(),
-        })
+        Ok(QueryAnalyzer { session: Catalog::connect(url, TIME_LIMIT).await?.with(SETTINGS), schemas: HashMap::new() })
     }
 
     pub async fn close(self) {
@@ -75,45 +78,59 @@ impl QueryAnalyzer {
 
     async fn ask_and_walk(&mut self, group: &GroupConfig) -> Result<Walked, SessionError> {
         let query = Query::parse(&group.load).map_err(|error| SessionError::unfit(error.to_string(), ""))?;
-        let types = self.parameter_types(&query).await?;
+        let use_path = use_path(group)?;
+        let types = self.parameter_types(&query, &use_path).await?;
         let captures = || (1..=group.key.names().len()).map(|number| (number, types.get(&number)));
         let nulls =
             captures().map(|(number, of)| format!("NULL::{} AS __forebay_c{number}", of.map_or("text", |of| &of.sql)));
         let sql = format!(
-            "{USE_PATH_OF_LOADS}; CREATE TEMP VIEW __forebay_v AS SELECT 1 FROM (SELECT {}) {CAPTURES}, LATERAL (\n{}\n) __forebay_q; \
+            "{use_path}; CREATE TEMP VIEW __forebay_v AS SELECT 1 FROM (SELECT {}) {CAPTURES}, LATERAL (\n{}\n) __forebay_q; \
              {USE_OWN_PATH}; SELECT json_build_array(ev_action::text, (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = current_user), ({COLLATIONS})) \
              FROM pg_catalog.pg_rewrite WHERE ev_class = 'pg_temp.__forebay_v'::regclass",
             nulls.collect::<Vec<_>>().join(", "),
             query.replace(|number| format!("{CAPTURES}.__forebay_c{number}")),
         );
         let (tree, role, collations) = self.session.json_and_roll_back(&sql).await?;
-        self.schema.complete(&mut self.session, &tree).await?;
-        self.schema.collations = collations;
-        let captures = captures().map(|(_, of)| CaptureType {
+        let schema = self.schemas.entry(use_path.clone()).or_default();
+        schema.complete(&mut self.session, &tree, &use_path).await?;
+        schema.collations = collations;
+        let tokens = query.tokens();
+        let captures = captures().map(|(number, of)| CaptureType {
             spelling: of.map_or(Spelling::Ambiguous, |of| Spelling::of(&of.name, of.is_enum)),
             is_enum: of.is_some_and(|of| of.is_enum),
             is_list: of.is_some_and(|of| of.is_list),
             is_in_array: group.key.is_array(),
+            is_checked_for_time: is_checked_for_time(&tokens, number),
         });
-        let parsed = Parsed { tree, captures: captures.collect(), role };
+        let has_relative_time = Names::of(&group.load).is_some_and(|names| names.has_relative_time);
+        let has_profile = group.profile.is_some();
+        let parsed = Parsed { tree, captures: captures.collect(), role, has_relative_time, has_profile };
         // Such a group works with a function as a blind spot, so the function must not stop its
         // feed.
         let accepts_blind_spots = group.ttl.is_some() || group.is_of_table;
         let is_risky = |usage: &Use| usage.is_in_function && !usage.tables.iter().all(|table| table.is_easy_to_follow);
-        match walk(&parsed, &self.schema, true) {
-            Ok(walked) if !(accepts_blind_spots && walked.uses.iter().any(is_risky)) => Ok(walked),
-            _ => walk(&parsed, &self.schema, false).map_err(|reason| SessionError::unfit(reason, "")),
+        let mut walked = match walk(&parsed, schema, true) {
+            Ok(walked) if !(accepts_blind_spots && walked.uses.iter().any(is_risky)) => walked,
+            _ => walk(&parsed, schema, false).map_err(|reason| SessionError::unfit(reason, ""))?,
+        };
+        if has_profile {
+            walked.needs = needs::of(&group.load, &parsed.tree, schema);
         }
+        Ok(walked)
     }
 
     /// The type of each capture that the query uses, by its number from 1.
-    async fn parameter_types(&mut self, query: &Query) -> Result<HashMap<usize, ParameterType>, SessionError> {
+    async fn parameter_types(
+        &mut self,
+        query: &Query,
+        use_path: &str,
+    ) -> Result<HashMap<usize, ParameterType>, SessionError> {
         let used = query.used();
         let numbered = query.replace(|number| format!("${}", place_among(&used, number)));
         // A cancelled transaction can leave its statement in the session, so no name is used twice.
         let name = format!("forebay_{:016x}", rand::random::<u64>());
         let sql = format!(
-            "{USE_PATH_OF_LOADS}; PREPARE {name} AS {numbered}\n; {USE_OWN_PATH}; \
+            "{use_path}; PREPARE {name} AS {numbered}\n; {USE_OWN_PATH}; \
              SELECT to_json(ARRAY(SELECT json_build_array(format_type(t.oid, -1), e.typname, e.typcategory = 'E', e.oid <> t.oid) \
              FROM unnest(parameter_types) WITH ORDINALITY p(oid, n) JOIN pg_catalog.pg_type t ON t.oid = p.oid \
              JOIN pg_catalog.pg_type e ON e.oid = CASE WHEN t.typcategory = 'A' AND t.typelem <> 0 THEN t.typelem ELSE t.oid END \
@@ -122,4 +139,20 @@ impl QueryAnalyzer {
         );
         Ok(used.iter().copied().zip(self.session.json::<Vec<ParameterType>>(&sql).await?).collect())
     }
+}
+
+/// The statement after which Postgres reads the group's query as it does in a load.
+fn use_path(group: &GroupConfig) -> Result<String, SessionError> {
+    let Some(profile) = &group.profile else { return Ok(USE_PATH_OF_LOADS.to_owned()) };
+    let mut settings = profile.settings.clone();
+    if !settings.contains_key("search_path") || schemas_of(profile).iter().any(|name| name == "$user") {
+        return Err(SessionError::unfit("its search path depends on the role", ""));
+    }
+    // Postgres splits a message into its tokens before the first statement applies this setting.
+    if settings.get("standard_conforming_strings").is_some_and(|it| it != "on") && group.load.contains('\\') {
+        return Err(SessionError::unfit("it has a backslash, and standard_conforming_strings is off", ""));
+    }
+    // The replies of this session must stay in UTF-8.
+    settings.remove("client_encoding");
+    Ok(Profile { settings, ..Profile::default() }.statement())
 }

@@ -14,6 +14,7 @@ use forebay_origin::internals::{Name, SessionError};
 use forebay_origin::{Derived, Diagnostic, Feed, GroupConfig, Keying, TableName};
 
 use super::analyzer::QueryAnalyzer;
+use super::needs::Need;
 use super::rules::{Analysis, hides_all_rows};
 use super::walk::Walked;
 
@@ -113,6 +114,11 @@ impl Deriver {
         }
     }
 
+    /// The privileges that the role of a query with a profile needs.
+    pub(crate) fn needs(&self, group: &GroupConfig) -> impl Iterator<Item = &Need> {
+        self.analysis(group).into_iter().flat_map(|analysis| &analysis.needs)
+    }
+
     fn analysis(&self, group: &GroupConfig) -> Option<&Analysis> {
         self.attempts.get(&group.name).map(|attempt| &attempt.analysis)
     }
@@ -180,6 +186,7 @@ impl Deriver {
             (Some(spot), ..) => format!("it uses {spot}, which no feed follows"),
             (_, Some(cause), _) => format!("its result depends on the role or the session, because of {cause}"),
             (.., Some(table)) => format!("it reads {table}, which --queries-exclude names"),
+            _ if walked.has_unlike_list => "it compares a list of parameters with a column of another type".to_owned(),
             _ if count == 0 => "it reads no table".to_owned(),
             _ if count > MAX_TABLES_OF_QUERY => format!("it reads more than {MAX_TABLES_OF_QUERY} tables"),
             _ => return None,

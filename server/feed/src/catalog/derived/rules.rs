@@ -7,6 +7,7 @@ use forebay_origin::internals::{Accepted, Filter, Fold, Form, NULL, Name, Naming
 use forebay_origin::{Diagnostic, GroupConfig, Invalidation, Lookup, TableName};
 
 use super::kinds::RuleKind;
+use super::needs::Need;
 use super::paths::{Path, combinations};
 use super::term::{Capture, Value};
 use super::walk::{Use, Walked};
@@ -30,12 +31,18 @@ pub struct Analysis {
     pub is_coarse: bool,
     /// The tables and columns by which reverse queries search.
     pub(crate) searched: BTreeSet<(TableName, Vec<String>)>,
+    /// For a query with a profile, the privileges that its role needs.
+    pub(crate) needs: BTreeSet<Need>,
 }
 
 impl Analysis {
     pub(super) fn of(group: &GroupConfig, walked: &Walked) -> Analysis {
-        let mut analysis =
-            Analysis { blind_spots: walked.blind_spots.clone(), hidden: walked.hidden.clone(), ..Analysis::default() };
+        let mut analysis = Analysis {
+            blind_spots: walked.blind_spots.clone(),
+            hidden: walked.hidden.clone(),
+            needs: walked.needs.clone(),
+            ..Analysis::default()
+        };
         for path in combinations(walked).iter().flat_map(|edges| edges.paths(walked)) {
             analysis.add(group, &path, &walked.uses);
             analysis.is_coarse |= path.keys(walked) == 0 && !path.captures().is_empty();

@@ -1,20 +1,17 @@
-//! The tables, views, policies and functions that the trees of queries name.
+//! The tables, views, policies, functions and types that the trees of queries name.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use forebay_origin::TableName;
-use forebay_origin::internals::{
-    Catalog, Element, Fold, Query, SessionError, Spelling, USE_OWN_PATH, USE_PATH_OF_LOADS,
-};
+use forebay_origin::internals::{Catalog, Element, Fold, SessionError, Spelling};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::deriver::is_passing;
+use super::function::{FUNCTION_FIELDS, FUNCTIONS, Function};
+use super::safe::Dependence;
 use super::tree::Tree;
-
-/// The fields of nodes that name a function.
-pub(super) const FUNCTION_FIELDS: [&str; 4] = ["funcid", "opfuncid", "aggfnoid", "winfnoid"];
+use super::types::{TYPE_FIELDS, TYPES, Type};
 
 /// The oid of the database's default collation.
 pub(super) const DEFAULT_COLLATION: u32 = 100;
@@ -28,23 +25,6 @@ pub(super) const COLLATIONS: &str = "
 
 /// Postgres' own objects have lower oids.
 pub(super) const FIRST_OID_OF_USERS: u32 = 16384;
-
-/// Stable functions of Postgres whose results depend on the time, on the catalog, or on tables that
-/// a text names, by parts of their names. Its other stable functions depend on settings and
-/// privileges.
-const BLIND: [&str; 7] = [
-    "transaction_timestamp",
-    "statement_timestamp",
-    "_to_xml",
-    "_current_snapshot",
-    "pg_stat_",
-    "pg_get_",
-    "_description",
-];
-
-/// The beginnings of the names for [`Function::depends_on_session`].
-const OF_SESSION: [&str; 10] =
-    ["current_", "session_", "system_", "getpg", "has_", "pg_has_", "pg_backend", "pg_my_", "inet_", "row_security"];
 
 /// The relations whose oids are in `$1`. A policy lists the roles that it applies to.
 const RELATIONS: &str = "
@@ -86,67 +66,16 @@ const RELATIONS: &str = "
     )), '{}')
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace WHERE c.oid = ANY ($1)";
 
-/// The functions whose oids are in `$1`.
-///
-/// - A user's function *may read* tables unless it is immutable, or is a stable function in C of an
-///   extension that is known to read none. `crosstab` is such a function of another extension.
-/// - Postgres believes any function that calls itself immutable. Here it counts as stable if its
-///   text names a table after `FROM`, runs a statement, or names a function that may read. The same
-///   holds if it names the time, a volatile function of Postgres with a result, or one of `$2` ([`BLIND`]).
-/// - Postgres calls each aggregate immutable. A user's aggregate counts as stable if one of its
-///   functions may read.
-/// - A copy of a function numbers the arguments wrongly if an output precedes an input, so such a
-///   function gets no `source`.
-const FUNCTIONS: &str = "
-    SELECT coalesce(json_object_agg(p.oid, json_build_object(
-        'oid', p.oid::int8, 'name', p.proname, 'sql_name', concat(p.pronamespace::regnamespace, '.', quote_ident(p.proname)),
-        'volatility', volatility, 'may_read', may_read,
-        'is_strict', p.proisstrict AND NOT p.proretset, 'arguments', p.pronargs,
-        'is_compiled', l.lanname IN ('internal', 'c'),
-        'defaults', CASE WHEN p.oid >= 16384 THEN p.proargdefaults::text END,
-        'body', CASE WHEN is_plain THEN to_jsonb(p) ->> 'prosqlbody' END,
-        'source', CASE WHEN is_plain AND concat(p.proargmodes) !~ 'o.*[ibv]' THEN json_build_array(format('%I(%s) RETURNS %s',
-            p.proname, pg_catalog.pg_get_function_arguments(p.oid), pg_catalog.pg_get_function_result(p.oid)), p.prosrc) END
-    )), '{}')
-    FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang,
-        LATERAL (
-            WITH RECURSIVE reached(called) AS (
-                SELECT p.oid WHERE p.oid >= 16384
-                UNION SELECT unnest(ARRAY(
-                    SELECT oid FROM pg_catalog.pg_proc WHERE oid >= 16384 AND proname = ANY (ARRAY(
-                        SELECT unnest(ARRAY[word[1], lower(word[1])])::name FROM pg_catalog.pg_proc r,
-                            regexp_matches(r.prosrc, '([[:alnum:]_]+)\"?[[:space:]]*[(]', 'g') word WHERE r.oid = called AND r.provolatile = 'i'))
-                    UNION SELECT refobjid FROM pg_catalog.pg_depend WHERE classid = 1255 AND objid = called AND refclassid = 1255
-                        AND EXISTS (SELECT FROM pg_catalog.pg_proc WHERE oid = called AND (prokind = 'a' OR prosrc = ''))
-                )) FROM reached
-            )
-            SELECT bool_or(CASE WHEN r.provolatile = 'v' THEN true
-                WHEN r.prolang IN (12, 13) THEN r.provolatile = 's' AND concat(r.probin) !~
-                    '/(btree_gist|citext|cube|earthdistance|fuzzystrmatch|hstore|_int|isn|ltree|pg_trgm|pgcrypto|postgis-[0-9.]+|unaccent|vector)$'
-                ELSE r.provolatile = 's' OR r.prosrc ~* '[[:<:]](execute|current_(date|time|timestamp)|localtime|localtimestamp)[[:>:]]'
-                    OR r.prosrc ~* '''(now|today|tomorrow|yesterday)''|[[:<:]]age[[:space:]]*[(][^,]*([)]|$)'
-                    OR to_jsonb(r) ->> 'prosqlbody' ~ 'SQLVALUEFUNCTION :op [0-8] ' IS TRUE
-                    OR EXISTS (SELECT FROM pg_catalog.pg_proc b WHERE b.oid < 16384 AND b.prorettype <> 'void'::regtype
-                        AND (b.provolatile = 'v' OR b.provolatile = 's' AND (b.proname ~ $2 OR b.proname = 'age' AND r.prosrc = ''))
-                        AND (b.proname = ANY (ARRAY(SELECT lower(word[1])::name
-                                FROM regexp_matches(r.prosrc, '([[:alnum:]_]+)\"?[[:space:]]*[(]', 'g') word))
-                            OR b.oid = ANY (ARRAY(SELECT word[1]::oid
-                                FROM regexp_matches(to_jsonb(r) ->> 'prosqlbody', ':funcid ([0-9]+)', 'g') word))))
-                    OR EXISTS (SELECT FROM pg_catalog.pg_depend WHERE classid = 1255 AND objid = r.oid AND refclassid = 1259)
-                    OR EXISTS (SELECT FROM pg_catalog.pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'f') AND relname = ANY (ARRAY(
-                        SELECT unnest(ARRAY[word, lower(word)])::name FROM regexp_split_to_table(
-                            substring(r.prosrc FROM '(?i)[[:<:]]from[[:>:]].*'), '[^[:alnum:]_]+') word)))
-            END) IS TRUE FROM pg_catalog.pg_proc r WHERE r.oid = ANY (ARRAY(SELECT called FROM reached))
-        ) m(may_read),
-        LATERAL (SELECT CASE WHEN may_read AND p.provolatile = 'i' THEN 's' ELSE p.provolatile END) v(volatility),
-        LATERAL (SELECT l.lanname = 'sql' AND volatility = 's' AND NOT p.prosecdef AND p.proconfig IS NULL AND p.oid >= 16384) f(is_plain)
-    WHERE p.oid = ANY ($1)";
-
 /// The objects that were looked up so far, by their oids.
 #[derive(Debug, Default)]
 pub(super) struct Schema {
     pub(super) relations: HashMap<u32, Arc<Relation>>,
     pub(super) functions: HashMap<u32, Function>,
+    pub(super) types: HashMap<u32, Type>,
+    /// The functions that a tree has named. The others are only callees.
+    called: BTreeSet<u32>,
+    /// The types that a tree has named.
+    used: BTreeSet<u32>,
     /// The nondeterministic collations, each with true if [`Fold::Collation`] holds for it.
     pub(super) collations: HashMap<u32, bool>,
 }
@@ -208,32 +137,16 @@ pub(super) struct Column {
     pub(super) cast: String,
 }
 
-#[derive(Debug, Deserialize)]
-pub(super) struct Function {
-    pub(super) oid: u32,
-    pub(super) name: String,
-    pub(super) sql_name: String,
-    /// `pg_proc.provolatile`.
-    volatility: char,
-    /// See [`FUNCTIONS`].
-    may_read: bool,
-    /// True if it returns one value, which is NULL for an argument that is NULL.
-    is_strict: bool,
-    pub(super) arguments: usize,
-    /// True if it is written in C.
-    pub(super) is_compiled: bool,
-    /// The statements of a stable function in SQL, if it has the caller's role and settings.
-    pub(super) body: Option<Tree>,
-    /// The signature and the text of such a function.
-    source: Option<(String, String)>,
-    /// The defaults of the last arguments, for a user's function.
-    pub(super) defaults: Option<Tree>,
-}
-
 impl Schema {
     /// Looks up the objects that `tree` names, directly or through views, policies and functions.
-    pub(super) async fn complete(&mut self, session: &mut Catalog, tree: &Tree) -> Result<(), SessionError> {
-        let completed = self.look_up(session, tree).await;
+    /// `use_path` is the statement that gives the bodies of functions their search path.
+    pub(super) async fn complete(
+        &mut self,
+        session: &mut Catalog,
+        tree: &Tree,
+        use_path: &str,
+    ) -> Result<(), SessionError> {
+        let completed = self.look_up(session, tree, use_path).await;
         if completed.is_err() {
             // An object must not stay without the objects that it names.
             *self = Schema::default();
@@ -241,25 +154,90 @@ impl Schema {
         completed
     }
 
-    async fn look_up(&mut self, session: &mut Catalog, tree: &Tree) -> Result<(), SessionError> {
-        let (mut relations, mut functions) = (tree.oids(&["relid"]), tree.oids(&FUNCTION_FIELDS));
-        while !relations.is_empty() || !functions.is_empty() {
+    async fn look_up(&mut self, session: &mut Catalog, tree: &Tree, use_path: &str) -> Result<(), SessionError> {
+        let named = |trees: &[&Tree]| {
+            [&["relid"][..], &FUNCTION_FIELDS, &TYPE_FIELDS]
+                .map(|it| trees.iter().flat_map(|tree| tree.oids(it)).collect())
+        };
+        let [mut relations, mut functions, mut types]: [Vec<u32>; 3] = named(&[tree]);
+        while !relations.is_empty() || !functions.is_empty() || !types.is_empty() {
             let new: HashMap<u32, Relation> = unknown(session, RELATIONS, &relations, &self.relations).await?;
-            let query = FUNCTIONS.replace("$2", &format!("'^now$|{}'", BLIND.join("|")));
-            let mut called: HashMap<u32, Function> = unknown(session, &query, &functions, &self.functions).await?;
-            for function in called.values_mut().filter(|function| function.body.is_none()) {
-                function.body = function.parse(session).await?;
+            self.look_up_functions(session, functions.clone()).await?;
+            self.look_up_types(session, &types).await?;
+            functions.retain(|oid| self.called.insert(*oid));
+            types.retain(|oid| self.used.insert(*oid));
+            for oid in &functions {
+                self.examine(session, *oid, use_path).await?;
             }
             let policies = new.values().flat_map(|it| &it.policies).map(|policy| &policy.condition);
-            let bodies = called.values().flat_map(|it| it.body.iter().chain(&it.defaults));
-            let trees: Vec<&Tree> = new.values().flat_map(|it| &it.query).chain(policies).chain(bodies).collect();
-            functions = trees.iter().flat_map(|tree| tree.oids(&FUNCTION_FIELDS)).collect();
-            relations = trees.iter().flat_map(|tree| tree.oids(&["relid"])).collect();
+            let called = functions.iter().filter_map(|oid| self.functions.get(oid));
+            let bodies = called.flat_map(|it| it.body.iter().chain(&it.defaults));
+            let checks = types.iter().filter_map(|oid| self.types.get(oid)).flat_map(|it| &it.checks);
+            let views = new.values().flat_map(|it| &it.query);
+            [relations, functions, types] = named(&Vec::from_iter(views.chain(policies).chain(bodies).chain(checks)));
             relations.extend(new.values().flat_map(|it| &it.children));
             self.relations.extend(new.into_iter().map(|(oid, relation)| (oid, Arc::new(relation))));
-            self.functions.extend(called);
         }
         Ok(())
+    }
+
+    /// Looks up functions, and all that they may call.
+    async fn look_up_functions(&mut self, session: &mut Catalog, mut oids: Vec<u32>) -> Result<(), SessionError> {
+        while !oids.is_empty() {
+            let mut new: HashMap<u32, Function> = unknown(session, FUNCTIONS, &oids, &self.functions).await?;
+            for function in new.values_mut().filter(|function| function.callees.is_none()) {
+                function.callees = self.callees(session, function).await?;
+            }
+            oids = new.values().flat_map(Function::may_call).collect();
+            self.functions.extend(new);
+        }
+        Ok(())
+    }
+
+    /// The functions that the text of an immutable function may call. `None` if it may do more than that.
+    async fn callees(&mut self, session: &mut Catalog, function: &Function) -> Result<Option<Vec<u32>>, SessionError> {
+        let Some(named) = function.named(session).await? else { return Ok(None) };
+        self.look_up_types(session, &named.types).await?;
+        let is_safe = |of: &Type| of.is_safe() && of.checks.is_empty() && !(named.takes_text && of.reads_clock());
+        Ok(named.types.iter().all(|oid| self.types.get(oid).is_some_and(is_safe)).then_some(named.functions))
+    }
+
+    async fn look_up_types(&mut self, session: &mut Catalog, oids: &[u32]) -> Result<(), SessionError> {
+        let new: HashMap<u32, Type> = unknown(session, TYPES, oids, &self.types).await?;
+        self.types.extend(new);
+        Ok(())
+    }
+
+    /// Finds the dependence of a function that a tree names. If that is unknown, the walk needs its body.
+    async fn examine(&mut self, session: &mut Catalog, oid: u32, use_path: &str) -> Result<(), SessionError> {
+        let of_callee = |callee: &Function| match callee.own_dependence() {
+            // Postgres may keep the result of an immutable function in a plan.
+            Dependence::Login => Dependence::Unknown,
+            _ if callee.has_unknown_defaults() => Dependence::Unknown,
+            dependence => dependence,
+        };
+        let of_callees = self.reached_from(oid).into_iter().skip(1).map(of_callee).max();
+        let Some(function) = self.functions.get_mut(&oid) else { return Ok(()) };
+        function.dependence = function.own_dependence().max(of_callees.unwrap_or(Dependence::Nothing));
+        if function.dependence != Dependence::Unknown {
+            function.body = None;
+        } else if function.body.is_none() {
+            function.body = function.parse(session, use_path).await?;
+        }
+        Ok(())
+    }
+
+    /// A function, followed by all that it may call. The walk itself enters the defaults of the first one.
+    pub(super) fn reached_from(&self, oid: u32) -> Vec<&Function> {
+        let (mut reached, mut seen) = (Vec::from_iter(self.functions.get(&oid)), BTreeSet::from([oid]));
+        let mut next = Vec::from_iter(reached.iter().flat_map(|it| it.callees.iter().flatten().copied()));
+        while let Some(oid) = next.pop() {
+            if let Some(function) = self.functions.get(&oid).filter(|_| seen.insert(oid)) {
+                next.extend(function.may_call());
+                reached.push(function);
+            }
+        }
+        reached
     }
 
     /// The label with this oid, in the enum of a column.
@@ -343,54 +321,6 @@ impl Column {
 
     pub(super) fn spelling(&self) -> Spelling {
         Spelling::of(&self.type_name, self.is_enum).collated(self.is_exact)
-    }
-}
-
-impl Function {
-    /// Lets Postgres parse a body that it stores as text, by a temporary copy of the function.
-    /// `None` unless the body is one query, because the text must not end the copy.
-    async fn parse(&self, session: &mut Catalog) -> Result<Option<Tree>, SessionError> {
-        let Some((signature, text)) = &self.source else { return Ok(None) };
-        let is_query = |query: &Query| ["select", "with", "("].iter().any(|word| query.begins_with(word));
-        let Some(query) = Query::parse(text).ok().filter(is_query) else { return Ok(None) };
-        let query = query.replace(|number| format!("${number}"));
-        if query.contains(';') {
-            return Ok(None);
-        }
-        let sql = format!(
-            "{USE_PATH_OF_LOADS}; CREATE FUNCTION pg_temp.{signature} LANGUAGE sql BEGIN ATOMIC {query}\n; END; \
-             {USE_OWN_PATH}; SELECT to_json(prosqlbody::text) FROM pg_catalog.pg_proc WHERE xmin = pg_catalog.pg_current_xact_id()::xid"
-        );
-        match session.json_and_roll_back(&sql).await {
-            Err(error) if is_passing(&error) => Err(error),
-            parsed => Ok(parsed.ok()),
-        }
-    }
-
-    /// The name, if the function is one of Postgres' own.
-    pub(super) fn builtin(&self) -> Option<&str> {
-        (self.oid < FIRST_OID_OF_USERS).then_some(&self.name)
-    }
-
-    /// True if a query can compute its result from one column's value.
-    pub(super) fn is_computable(&self) -> bool {
-        self.volatility == 'i' && self.is_strict && self.arguments == 1
-    }
-
-    /// True if its result depends on the role, the connection or a setting that it names.
-    pub(super) fn depends_on_session(&self) -> bool {
-        self.volatility == 's' && self.builtin().is_some_and(|name| OF_SESSION.iter().any(|it| name.starts_with(it)))
-    }
-
-    /// True if its result can change although no row changes that the query itself reads.
-    pub(super) fn is_blind_spot(&self) -> bool {
-        match (self.volatility, self.builtin()) {
-            ('i', _) | (_, Some("pg_sleep")) => false,
-            ('s', Some("age")) => self.arguments == 1,
-            ('s', Some(name)) => name == "now" || BLIND.iter().any(|part| name.contains(part)),
-            ('s', None) => self.may_read,
-            _ => true,
-        }
     }
 }
 

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use forebay_origin::internals::{Accepted, Element, Filter, Fold, Form, Spelling};
 
 use super::facts::{Edge, Fact};
+use super::function::Function;
 use super::operator::Operator;
-use super::schema::Function;
 
 /// The value of an expression, if it is not NULL.
 #[derive(Debug, Clone, PartialEq, Eq)]

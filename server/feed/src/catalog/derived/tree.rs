@@ -6,6 +6,28 @@ use std::iter::Peekable;
 /// The deepest nesting of nodes and lists. Recursive functions read a tree, and the stack is limited.
 const MAX_DEPTH: usize = 400;
 
+/// The `subLinkType` of a subquery that stands for one value.
+pub(super) const SCALAR: &str = "4";
+
+/// The oid of the type `boolean`.
+const BOOL: u32 = 16;
+
+/// The fields in which nodes have the type of their value.
+const RESULT_TYPES: [&str; 12] = [
+    "vartype",
+    "consttype",
+    "resulttype",
+    "funcresulttype",
+    "opresulttype",
+    "aggtype",
+    "wintype",
+    "casetype",
+    "coalescetype",
+    "minmaxtype",
+    "refrestype",
+    "paramtype",
+];
+
 /// A node, a list, or a single word.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Tree {
@@ -66,14 +88,39 @@ impl Tree {
         self.items().iter().chain(self.fields().iter().map(|(_, value)| value))
     }
 
+    /// The number in a field, or the numbers in its list.
+    pub(super) fn numbers<N: std::str::FromStr>(&self, field: &str) -> impl Iterator<Item = N> {
+        let field = self.get(field);
+        let words = field.items().iter().chain([field]);
+        words.filter_map(|item| if let Tree::Word(word) = item { word.parse().ok() } else { None })
+    }
+
+    /// The tree itself, and its parts at any depth.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Tree> {
+        let mut next = vec![self];
+        std::iter::from_fn(move || {
+            let tree = next.pop()?;
+            next.extend(tree.children().filter(|child| matches!(child, Tree::Node(..) | Tree::List(_))));
+            Some(tree)
+        })
+    }
+
     /// The oids in all fields with these names, at any depth.
     pub(super) fn oids(&self, names: &[&str]) -> Vec<u32> {
-        let (mut oids, mut next) = (Vec::new(), vec![self]);
-        while let Some(tree) = next.pop() {
-            oids.extend(names.iter().filter_map(|name| tree.number::<u32>(name)));
-            next.extend(tree.children());
+        self.nodes().flat_map(|node| names.iter().flat_map(|name| node.numbers(name))).collect()
+    }
+
+    /// The oid of an expression's type. `None` for rare kinds of expressions.
+    pub(super) fn result_type(&self) -> Option<u32> {
+        match self.kind() {
+            "COLLATEEXPR" => self.get("arg").result_type(),
+            "SUBLINK" if self.word("subLinkType") == SCALAR => {
+                self.get("subselect").get("targetList").items().first()?.get("expr").result_type()
+            }
+            "NULLIFEXPR" => self.get("args").items().first()?.result_type(),
+            "BOOLEXPR" | "BOOLEANTEST" | "NULLTEST" => Some(BOOL),
+            _ => RESULT_TYPES.iter().find_map(|field| self.number(field)),
         }
-        oids
     }
 }
 

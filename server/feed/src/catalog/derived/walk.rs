@@ -2,13 +2,15 @@
 //! reads there, and the conditions that select the rows ([`Facts`]).
 //!
 //! Every node is visited, also those of unknown kinds. So no table, column or function is missed.
-//! Only known nodes give facts, and a missing fact makes a rule wider.
+//! Only known nodes give facts, and a missing fact makes a rule wider. An unknown node is a blind spot.
 
 mod arrays;
 mod calls;
 mod comparisons;
 mod conditions;
+mod folded;
 mod pins;
+mod safety;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -18,9 +20,10 @@ use forebay_origin::internals::{ARRAY, Element, Fold, Spelling};
 
 use super::constant;
 use super::facts::{Edge, Facts};
-use super::schema::{DEFAULT_COLLATION, FUNCTION_FIELDS, Relation, Schema, element_spelling};
+use super::needs::Need;
+use super::schema::{DEFAULT_COLLATION, Relation, Schema, element_spelling};
 use super::term::{Capture, Term, Value};
-use super::tree::Tree;
+use super::tree::{SCALAR, Tree};
 use calls::Call;
 use conditions::OuterJoin;
 
@@ -43,12 +46,6 @@ const CTE: &str = "6";
 /// The oid of the type `name`. A cast to it cuts a long text.
 const NAME: u32 = 19;
 
-/// The `subLinkType` of a subquery that stands for one value.
-const SCALAR: &str = "4";
-
-/// The values of `op` in a `SQLVALUEFUNCTION` below this one are times, such as `current_date`.
-const FIRST_VALUE_WITHOUT_TIME: u32 = 9;
-
 /// The findings of a walk.
 #[derive(Debug, Default)]
 pub(super) struct Walked {
@@ -64,6 +61,10 @@ pub(super) struct Walked {
     pub(super) of_session: BTreeSet<String>,
     /// The tables and views that the role may not read.
     pub(super) forbidden: BTreeSet<String>,
+    /// True if `= ANY` may compare a parameter's elements in another type than `IN` does.
+    pub(super) has_unlike_list: bool,
+    /// For a query with a profile, the privileges that its role needs.
+    pub(super) needs: BTreeSet<Need>,
     /// The reason why the findings are incomplete.
     failure: Option<&'static str>,
 }
@@ -95,6 +96,10 @@ pub(super) struct Parsed {
     pub(super) captures: Vec<CaptureType>,
     /// The role that runs it.
     pub(super) role: u32,
+    /// True if a string of its text has a word such as `today`.
+    pub(super) has_relative_time: bool,
+    /// True if it runs with other settings than reverse queries do.
+    pub(super) has_profile: bool,
 }
 
 pub(super) struct CaptureType {
@@ -104,6 +109,8 @@ pub(super) struct CaptureType {
     pub(super) is_list: bool,
     /// True for an element of a key's array, which can be NULL.
     pub(super) is_in_array: bool,
+    /// True if no key is cached in which it is a word such as `today`.
+    pub(super) is_checked_for_time: bool,
 }
 
 struct Walk<'t> {
@@ -112,6 +119,9 @@ struct Walk<'t> {
     /// False if the server has another byte order.
     reads_constants: bool,
     enters_functions: bool,
+    has_profile: bool,
+    /// The types whose checks were walked.
+    domains: BTreeSet<Option<u32>>,
     /// The calls around the present node, the outermost first.
     calls: Vec<Call>,
     outer_joins: Vec<OuterJoin>,
@@ -153,6 +163,8 @@ pub(super) fn walk(parsed: &Parsed, schema: &Schema, enters_functions: bool) -> 
         captures: &parsed.captures,
         reads_constants: one == Some(Term::Constant("1".to_owned(), Spelling::Integer)),
         enters_functions,
+        has_profile: parsed.has_profile,
+        domains: BTreeSet::new(),
         calls: Vec::new(),
         outer_joins: Vec::new(),
         roles: (parsed.role, parsed.role),
@@ -162,6 +174,9 @@ pub(super) fn walk(parsed: &Parsed, schema: &Schema, enters_functions: bool) -> 
         found: Walked::default(),
     };
     walk.query(query, Narrowed::default());
+    if parsed.has_relative_time {
+        walk.check_literals(query);
+    }
     walk.found.failure.map_or(Ok(walk.found), Err)
 }
 
@@ -263,6 +278,7 @@ impl<'t> Walk<'t> {
             SUBQUERY => Source::Columns(self.query(entry.get("subquery"), Narrowed::default())),
             CTE => Source::Columns(self.cte(entry)),
             FUNCTION if entry.get("functions").items().len() == 1 => {
+                self.check_node(&entry.get("functions").items()[0]);
                 let result = self.term(entry.get("functions").items()[0].get("funcexpr"));
                 Source::Columns(Vec::from_iter(matches!(result, Term::Capture(_)).then_some(result)))
             }
@@ -381,6 +397,7 @@ impl<'t> Walk<'t> {
         let schema = self.schema;
         let result = |field| schema.spelling(tree.number(field));
         let element = element_spelling(tree);
+        self.check_node(tree);
         let term = self.nested(|walk| match (tree.kind(), tree.get("args").items()) {
             ("VAR", _) => Some(walk.variable(tree)),
             ("RELABELTYPE", _) => Some(walk.term(tree.get("arg")).relabelled(result("resulttype"))),
@@ -417,26 +434,6 @@ impl<'t> Walk<'t> {
         self.note_functions(tree);
         for child in tree.children().filter(|child| matches!(child, Tree::Node(..) | Tree::List(_))) {
             self.term(child);
-        }
-    }
-
-    fn note_functions(&mut self, node: &Tree) {
-        if node.kind() == "SQLVALUEFUNCTION" && node.number("op") < Some(FIRST_VALUE_WITHOUT_TIME) {
-            self.found.blind_spots.insert("the current time".to_owned());
-        } else if node.kind() == "SQLVALUEFUNCTION" {
-            self.found.of_session.insert("the current role or schema".to_owned());
-        }
-        for oid in FUNCTION_FIELDS.iter().filter_map(|field| node.number(field)).filter(|oid| *oid != 0) {
-            match self.schema.functions.get(&oid) {
-                Some(function) if function.is_blind_spot() => {
-                    self.found.blind_spots.insert(format!("the function {}()", function.name));
-                }
-                Some(function) if function.depends_on_session() => {
-                    self.found.of_session.insert(format!("the function {}()", function.name));
-                }
-                Some(_) => {}
-                None => self.fail("one of its functions was dropped"),
-            }
         }
     }
 

@@ -1,7 +1,8 @@
 //! Walks through calls of functions. The body of a function in SQL counts as a subquery.
 
 use super::Walk;
-use crate::catalog::derived::schema::{DEFAULT_COLLATION, Function};
+use crate::catalog::derived::function::Function;
+use crate::catalog::derived::schema::DEFAULT_COLLATION;
 use crate::catalog::derived::term::Term;
 use crate::catalog::derived::tree::Tree;
 
@@ -39,6 +40,8 @@ impl<'t> Walk<'t> {
         match (function.builtin(), &arguments[..]) {
             (Some("string_to_array"), [text, separator]) => text.split(separator),
             (Some("unnest"), [list]) => Some(list.clone().element()),
+            // Such a function could find other functions by the profile's search path.
+            (None, _) if self.has_profile && !function.is_compiled => None,
             (_, [argument]) => Some(argument.clone().call(function, result, collation)),
             _ => None,
         }
@@ -59,11 +62,19 @@ impl<'t> Walk<'t> {
         let roles = self.roles;
         self.roles.1 = roles.0;
         self.calls.push(Call { function: function.oid, arguments });
-        self.within(0, |walk| {
-            for tree in function.defaults.iter().chain(&function.body) {
-                walk.term(tree);
+        let outside = std::mem::take(&mut self.found.of_session);
+        let has_relative_time = function.names().is_some_and(|names| names.has_relative_time);
+        for tree in function.defaults.iter().chain(&function.body) {
+            self.within(0, |walk| walk.term(tree));
+            if has_relative_time {
+                self.check_literals(tree);
             }
-        });
+        }
+        // Postgres may keep the result of an immutable function in a plan.
+        if function.is_labelled_immutable() && !self.found.of_session.is_empty() {
+            self.found.blind_spots.insert(format!("the function {}()", function.name));
+        }
+        self.found.of_session.extend(outside);
         self.calls.pop();
         self.roles = roles;
     }

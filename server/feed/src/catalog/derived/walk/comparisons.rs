@@ -46,7 +46,7 @@ impl<'t> Walk<'t> {
     }
 
     /// Notes that the operator of `operation` is true for these terms.
-    pub(super) fn compare(&mut self, operation: &Tree, terms: [&Term; 2], narrowed: &Narrowed) -> IsPossible {
+    pub(super) fn compare(&mut self, operation: &'t Tree, terms: [&Term; 2], narrowed: &Narrowed) -> IsPossible {
         self.note_functions(operation);
         self.compare_by(Operator::of(operation, self.schema), terms, narrowed)
     }
