@@ -38,6 +38,8 @@ const READER_LIFETIMES: (Duration, Duration) = (Duration::from_secs(1), Duration
 /// The time limit for closing one connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+const NO_SETTINGS: &str = "a replica needs the settings of the primary, which has not answered since the node started";
+
 /// One database.
 #[derive(Debug)]
 pub struct Target {
@@ -122,7 +124,11 @@ impl Target {
     /// [`Permit`](super::Permit) stay within the limit. Connections for checks of groups may exceed
     /// it.
     pub fn connect(&self) -> BoxFuture<'_, Result<OriginSession, SessionError>> {
-        Box::pin(async move { Ok(self.log_in().await?.0) })
+        Box::pin(async move {
+            // A check stores no value, so it goes on without the primary's settings.
+            self.lacks_settings().await;
+            Ok(self.log_in().await?.0)
+        })
     }
 
     /// As [`Self::connect`], for a session that must end with its generation.
@@ -137,17 +143,19 @@ impl Target {
 
     /// The session gets the primary's settings. If these change, so does the generation.
     async fn log_in_at_replica(&self) -> Result<(OriginSession, Generation), SessionError> {
-        let has_settings = self.primary.connector.postgres().is_some();
-        if has_settings && self.primary.result_settings().is_none() {
-            self.primary.probe(Instant::now()).await;
-        }
         let (generation, settings) = (self.primary.generation(), self.primary.result_settings());
-        if has_settings && settings.is_none() {
-            let reason = "a replica needs the settings of the primary, which has not answered since the node started";
-            return Err(SessionError::Unreachable(reason.to_owned()));
-        }
         let purpose = Purpose::replica(self.limits.timeout, settings.as_deref());
         Ok((self.endpoint.connector.connect(purpose).await?, generation))
+    }
+
+    /// True for a replica while the primary's settings are unknown. Asks the primary for them.
+    async fn lacks_settings(&self) -> bool {
+        let is_replica = self.role() == TargetRole::Replica && self.primary.connector.postgres().is_some();
+        let are_unknown = || is_replica && self.primary.result_settings().is_none();
+        if are_unknown() {
+            self.primary.probe(Instant::now()).await;
+        }
+        are_unknown()
     }
 
     /// A place for a further connection, if more permits wait than logins are under way, and the
@@ -170,7 +178,13 @@ impl Target {
     /// Opens a connection for permits.
     pub(super) async fn open(&self, _place: Place) -> Result<Connection, SessionError> {
         let is_primary = self.role() == TargetRole::Primary;
-        let (session, generation) = within(self.login_limit(), self.log_in()).await?;
+        let logging_in = async {
+            if self.lacks_settings().await {
+                return Err(SessionError::Unreachable(NO_SETTINGS.to_owned()));
+            }
+            self.log_in().await
+        };
+        let (session, generation) = within(self.login_limit(), logging_in).await?;
         let now = Instant::now();
         let reader_until = self.state.lock().note_server(is_primary && session.is_of_standby(), now);
         let _established = Arc::clone(&self.established);
