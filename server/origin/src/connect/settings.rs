@@ -5,20 +5,20 @@
 
 use crate::session::SessionError;
 
-/// Postgres' own settings. [`Login`](super::Login) sets the encoding and the digits of floats itself.
-const OF_POSTGRES: [&str; 18] = [
+/// Postgres' own settings that change results, or how it prints them.
+pub(crate) const SETTINGS: [&str; 18] = [
     "DateStyle",
     "IntervalStyle",
     "TimeZone",
     "array_nulls",
     "bytea_output",
     "default_text_search_config",
+    "extra_float_digits",
     "gin_fuzzy_search_limit",
     "lc_monetary",
     "lc_numeric",
     "lc_time",
     "quote_all_identifiers",
-    "row_security",
     "search_path",
     "standard_conforming_strings",
     "timezone_abbreviations",
@@ -45,22 +45,23 @@ pub(crate) struct ResultSettings(Vec<(&'static str, String)>);
 impl ResultSettings {
     /// An expression for [`Self::read`].
     pub(super) fn expression() -> String {
-        let own = OF_POSTGRES.map(|name| format!("pg_catalog.current_setting('{name}')"));
+        let own = SETTINGS.map(|name| format!("pg_catalog.current_setting('{name}')"));
         let others = OF_EXTENSIONS
             .map(|(name, usual)| format!("coalesce(pg_catalog.current_setting('{name}', true), '{usual}')"));
         format!("pg_catalog.array_to_json(ARRAY[{}, {}])", own.join(", "), others.join(", "))
     }
 
-    /// `search_path` is the path of the loads. These always print dates in the style ISO.
+    /// `search_path` is the path of the loads. These print dates in the style ISO, and floats exactly.
     pub(super) fn read(json: &str, search_path: &str) -> Result<ResultSettings, SessionError> {
         let values: Vec<String> = serde_json::from_str(json)
             .map_err(|_| SessionError::Unreachable("the server does not answer as Postgres does".to_owned()))?;
         let of_loads = |(name, value): (&'static str, String)| match (name, value.split_once(',')) {
             ("search_path", _) => (name, search_path.to_owned()),
             ("DateStyle", Some((_, order))) => (name, format!("ISO,{order}")),
+            ("extra_float_digits", _) => (name, "3".to_owned()),
             _ => (name, value),
         };
-        let names = OF_POSTGRES.into_iter().chain(OF_EXTENSIONS.map(|(name, _)| name));
+        let names = SETTINGS.into_iter().chain(OF_EXTENSIONS.map(|(name, _)| name));
         Ok(ResultSettings(names.zip(values).map(of_loads).collect()))
     }
 
@@ -69,7 +70,7 @@ impl ResultSettings {
     /// A session that `keeps` them also gets the equal ones, so that a reload of the replica's
     /// configuration changes none. Behind a pooler, each transaction pays for each setting.
     pub(super) fn to_apply(&self, present: &ResultSettings, keeps: bool) -> Vec<(&'static str, String)> {
-        let is_needed = |it: &&(&str, String)| keeps && OF_POSTGRES.contains(&it.0) || !present.0.contains(it);
+        let is_needed = |it: &&(&str, String)| keeps && SETTINGS.contains(&it.0) || !present.0.contains(it);
         self.0.iter().filter(is_needed).cloned().collect()
     }
 }
@@ -77,5 +78,5 @@ impl ResultSettings {
 /// True for a setting whose change makes nodes load their keys again. A name with a dot belongs to an
 /// extension or to the application.
 pub fn is_result_setting(name: &str) -> bool {
-    name.contains('.') || OF_POSTGRES.iter().any(|known| known.eq_ignore_ascii_case(name))
+    name.contains('.') || SETTINGS.iter().any(|known| known.eq_ignore_ascii_case(name))
 }

@@ -4,40 +4,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::profile::Profile;
+use crate::connect::settings::{OF_EXTENSIONS, SETTINGS};
 use crate::sql::quoting::quoted_name;
-
-/// The settings that change results, or how Postgres prints them.
-const SETTINGS: [&str; 18] = [
-    "DateStyle",
-    "IntervalStyle",
-    "TimeZone",
-    "array_nulls",
-    "bytea_output",
-    "default_text_search_config",
-    "extra_float_digits",
-    "gin_fuzzy_search_limit",
-    "lc_monetary",
-    "lc_numeric",
-    "lc_time",
-    "quote_all_identifiers",
-    "search_path",
-    "standard_conforming_strings",
-    "timezone_abbreviations",
-    "transform_null_equals",
-    "xmlbinary",
-    "xmloption",
-];
-
-/// The same for common extensions, with their defaults. A session lacks them until it loads the extension.
-const OF_EXTENSIONS: [(&str, &str); 7] = [
-    ("hnsw.ef_search", "40"),
-    ("hnsw.iterative_scan", "off"),
-    ("ivfflat.iterative_scan", "off"),
-    ("ivfflat.probes", "1"),
-    ("pg_trgm.similarity_threshold", "0.3"),
-    ("pg_trgm.strict_word_similarity_threshold", "0.5"),
-    ("pg_trgm.word_similarity_threshold", "0.6"),
-];
 
 /// Tells a database from all others, also from its copies and standbys.
 pub(crate) const IDENTITY: &str = "pg_catalog.concat(pg_catalog.current_database(), ' ', \
