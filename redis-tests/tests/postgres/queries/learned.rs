@@ -2,6 +2,7 @@
 
 mod guards;
 mod limits;
+mod profiles;
 mod safety;
 
 use forebay_redis_tests::database::Database;
