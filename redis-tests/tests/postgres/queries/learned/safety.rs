@@ -177,7 +177,7 @@ fn a_list_is_cached_only_if_its_array_compares_as_the_list_does() {
         ("r", "::int4", ["16777217", "1"], false),
         ("d", "::numeric", ["4.1", "4.7"], true),
         ("c", "::text", ["a ", "b"], false),
-        ("v", "::bpchar", ["a ", "b"], false),
+        ("v", "::bpchar", ["a ", "b"], true),
         ("nm", "::text", ["a", "b"], false),
         ("d", "", ["4.1", "4.7"], true),
         ("c", "", ["a ", "b"], true),
