@@ -2,6 +2,8 @@
 
 mod guards;
 mod limits;
+mod profiles;
+mod safety;
 
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;

@@ -38,6 +38,8 @@ const READER_LIFETIMES: (Duration, Duration) = (Duration::from_secs(1), Duration
 /// The time limit for closing one connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+const NO_SETTINGS: &str = "a replica needs the settings of the primary, which has not answered since the node started";
+
 /// One database.
 #[derive(Debug)]
 pub struct Target {
@@ -122,24 +124,38 @@ impl Target {
     /// [`Permit`](super::Permit) stay within the limit. Connections for checks of groups may exceed
     /// it.
     pub fn connect(&self) -> BoxFuture<'_, Result<OriginSession, SessionError>> {
-        Box::pin(async move { Ok(self.log_in().await?.0) })
+        Box::pin(async move {
+            // A check stores no value, so it goes on without the primary's settings.
+            self.lacks_settings().await;
+            Ok(self.log_in().await?.0)
+        })
     }
 
     /// As [`Self::connect`], for a session that must end with its generation.
     pub(crate) async fn log_in(&self) -> Result<(OriginSession, Generation), SessionError> {
-        let (began, generation) = (Instant::now(), self.primary.generation());
-        let session = Box::pin(self.endpoint.connector.connect(self.purpose())).await?;
-        match self.role() {
-            TargetRole::Primary => self.primary.admit(session.reached(), began).map(|it| (session, it)),
-            TargetRole::Replica => Ok((session, generation)),
+        if self.role() == TargetRole::Replica {
+            return Box::pin(self.log_in_at_replica()).await;
         }
+        let began = Instant::now();
+        let session = Box::pin(self.endpoint.connector.connect(Purpose::primary(self.limits.timeout))).await?;
+        self.primary.admit(session.reached(), began).map(|generation| (session, generation))
     }
 
-    fn purpose(&self) -> Purpose<'static> {
-        match self.role() {
-            TargetRole::Primary => Purpose::primary(self.limits.timeout),
-            TargetRole::Replica => Purpose::replica(self.limits.timeout),
+    /// The session gets the primary's settings. If these change, so does the generation.
+    async fn log_in_at_replica(&self) -> Result<(OriginSession, Generation), SessionError> {
+        let (generation, settings) = (self.primary.generation(), self.primary.result_settings());
+        let purpose = Purpose::replica(self.limits.timeout, settings.as_deref());
+        Ok((self.endpoint.connector.connect(purpose).await?, generation))
+    }
+
+    /// True for a replica while the primary's settings are unknown. Asks the primary for them.
+    async fn lacks_settings(&self) -> bool {
+        let is_replica = self.role() == TargetRole::Replica && self.primary.connector.postgres().is_some();
+        let are_unknown = || is_replica && self.primary.result_settings().is_none();
+        if are_unknown() {
+            self.primary.probe(Instant::now()).await;
         }
+        are_unknown()
     }
 
     /// A place for a further connection, if more permits wait than logins are under way, and the
@@ -162,7 +178,13 @@ impl Target {
     /// Opens a connection for permits.
     pub(super) async fn open(&self, _place: Place) -> Result<Connection, SessionError> {
         let is_primary = self.role() == TargetRole::Primary;
-        let (session, generation) = within(self.login_limit(), self.log_in()).await?;
+        let logging_in = async {
+            if self.lacks_settings().await {
+                return Err(SessionError::Unreachable(NO_SETTINGS.to_owned()));
+            }
+            self.log_in().await
+        };
+        let (session, generation) = within(self.login_limit(), logging_in).await?;
         let now = Instant::now();
         let reader_until = self.state.lock().note_server(is_primary && session.is_of_standby(), now);
         let _established = Arc::clone(&self.established);
