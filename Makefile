@@ -2,9 +2,9 @@
 # too, but there the code is only type-checked. The other tests need Debian or Ubuntu.
 # Tests start their own servers on free ports, and stop them at the end.
 
-.PHONY: help help-all setup build-tests build-release test test-cluster test-ecosystem test-adapters test-deploy test-long test-seeds test-ignored \
+.PHONY: help help-all setup build-tests build-release test test-cluster test-ecosystem test-drivers test-deploy test-long test-seeds test-ignored \
 	test-packages test-kubernetes test-containers test-databases test-applications test-clients test-migration test-upgrade test-upstream test-orms \
-	install-adapters check-adapters check check-code check-proto check-project check-platforms check-advisories check-rust-version \
+	test-all-drivers check check-code check-proto check-project check-platforms check-advisories check-rust-version \
 	show show-cluster show-console show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness \
 	simulate test-simulator test-guards test-miri proto fuzz bench packages image
 
@@ -16,10 +16,10 @@ define EVERYDAY_HELP
 	@echo "  make test-simulator     simulate clusters with a few fixed seeds and all scenes, also with each guard off"
 	@echo "  make test-ecosystem     test the console, examples, client libraries, Kafka and poolers, compare with Redis 7.0, and check"
 	@echo "                          the performance gates (needs root; installs Chromium, Node, Go, PgBouncer, valgrind)"
-	@echo "  make test-adapters      build, lint and test the adapters for Python, Node and Go (needs PostgreSQL 14 or later)"
+	@echo "  make test-drivers       test the Postgres port with psql and the drivers for Python, Node and Go (needs PostgreSQL 14 or later)"
 	@echo "  make test-deploy        check the Terraform and CloudFormation stacks, the Helm chart, the dashboards and the alerts"
 	@echo
-	@echo "ONLY=TEXT selects tests by name in test, test-cluster, test-ecosystem and test-adapters."
+	@echo "ONLY=TEXT selects tests by name in test, test-cluster, test-ecosystem and test-drivers."
 endef
 
 help:
@@ -38,7 +38,8 @@ help-all:
 	@echo "  make test-databases     test on PostgreSQL 14 to 18, pg_upgrade from 17 to 18, and Kafka 3.9.2 and 4.4.0 (POSTGRES=18 KAFKA= for a part)"
 	@echo "  make test-applications  run job queues, locks and other frameworks in Python, JavaScript, Ruby, Go and Java while nodes are killed"
 	@echo "  make test-clients       run the client libraries of docs/clients.md against three nodes (LIBRARIES=jedis SCENARIOS=tls for a part)"
-	@echo "  make test-orms          run Django's and SQLAlchemy's own tests with the Python adapter (ONLY='django queries' for a part)"
+	@echo "  make test-all-drivers   test the Postgres port also with Node's ORMs, pgjdbc, ActiveRecord, PDO and sqlx (ONLY=pdo for a part)"
+	@echo "  make test-orms          run the suites of Django, SQLAlchemy, psycopg, asyncpg and Postgres through the port (ONLY='django queries' for a part)"
 	@echo "  make test-upgrade       upgrade and downgrade the last two releases under load, and open the data of all (FROM=COMMIT for one)"
 	@echo "  make test-migration     import from and export to Redis 6.2 to 8 and Valkey 9.1 (KEYS=10000000 for a large live import)"
 	@echo "  make test-packages      build the packages, and install them in a bare Debian (needs root)"
@@ -117,19 +118,13 @@ test-ecosystem: build-tests
 	$(REFERENCE) $(RUN_BUILT) --profile ecosystem --ignore-default-filter \
 		-E 'not default() & not (binary(end_to_end) & test(/^(cluster|memory|upgrade)::/))' $(THREADS) $(ONLY)
 
-ADAPTERS = python node go cases
+test-drivers: build-tests
+	redis-tests/drivers/run -k "$(ONLY)"
 
-install-adapters:
-	redis-tests/scripts/setup adapters
-	for adapter in $(ADAPTERS); do adapters/$$adapter/ci install || exit; done
-
-check-adapters: install-adapters
-	@failed=; \
-	for adapter in $(ADAPTERS); do adapters/$$adapter/ci lint || failed="$$failed $$adapter"; done; \
-	[ -z "$$failed" ] || { echo "lints failed in adapters:$$failed"; exit 1; }
-
-test-adapters: build-tests install-adapters check-adapters
-	adapters/cases/ci run --only "$(ONLY)"
+# With the tests' own features, sqlx is not compiled again.
+test-all-drivers: build-tests
+	cargo build --workspace $(OPTIMIZED) --bin with-sqlx --test end_to_end
+	redis-tests/drivers/run --all -k "$(ONLY)"
 
 test-deploy:
 	redis-tests/scripts/setup clients
@@ -161,7 +156,7 @@ test-miri:
 
 SEED := $(or $(SEED),$(shell date +%s))
 LONG = test-seeds test-ignored test-upgrade test-migration test-databases test-applications test-clients test-upstream \
-	test-orms test-packages test-kubernetes test-containers show-cloudmap test-guards test-miri fuzz
+	test-all-drivers test-orms test-packages test-kubernetes test-containers show-cloudmap test-guards test-miri fuzz
 test-long:
 	FOREBAY_SEED=$(SEED) $(MAKE) --keep-going SEED=$(SEED) $(LONG)
 
@@ -220,8 +215,7 @@ test-clients: setup build-release
 	FOREBAY_LIBRARIES="$(LIBRARIES)" FOREBAY_SCENARIOS="$(SCENARIOS)" $(call IN_FULL_SIZE,clients)
 
 test-orms: setup build-release
-	redis-tests/scripts/setup adapters
-	$(RELEASE) adapters/suites/run $(ONLY)
+	$(RELEASE) redis-tests/drivers/suites/run $(ONLY)
 
 KEYS ?= 200000
 test-migration: setup build-release

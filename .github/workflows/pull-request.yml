@@ -20,7 +20,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-24.04]
-        target: [test, test-ecosystem, test-adapters, test-deploy, check, check-platforms, check-advisories]
+        target: [test, test-ecosystem, test-drivers, test-deploy, check, check-platforms, check-advisories]
         include:
           - os: macos-15
             target: test

@@ -12,7 +12,6 @@ from pathlib import Path
 Command = list[str | Path]
 
 EXAMPLES = Path(__file__).resolve().parent.parent
-ADAPTERS = EXAMPLES.parent / "adapters"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or EXAMPLES.parent / "target").resolve()
 INSTALLED = TARGET / "examples"
 NODE_MODULES = EXAMPLES / "node_modules"
@@ -51,37 +50,15 @@ def python() -> Path:
     folder, wanted = INSTALLED / "python", EXAMPLES / "requirements.txt"
     interpreter = folder / "bin/python"
     pip: Command = [interpreter, "-m", "pip", "install", "--no-compile", "--requirement", wanted]
-    install([wanted], folder / ".installed", lambda: quietly([sys.executable, "-m", "venv", folder], pip))
+    install(wanted, folder / ".installed", lambda: quietly([sys.executable, "-m", "venv", folder], pip))
     return interpreter
 
 
 def node() -> Path:
     hint = "install Node.js 20 or later, with npm"
     npm: Command = [find("npm", hint), "install", "--include=dev", "--no-audit", "--no-fund", "--no-package-lock"]
-    install([EXAMPLES / "package.json"], NODE_MODULES / ".installed", lambda: quietly(npm))
+    install(EXAMPLES / "package.json", NODE_MODULES / ".installed", lambda: quietly(npm))
     return find("node", hint)
-
-
-def python_with_adapter() -> Path:
-    interpreter, source = python(), ADAPTERS / "python"
-    pip: Command = [interpreter, "-m", "pip", "install", "--no-deps", "--no-build-isolation", "--force-reinstall"]
-    inputs = [source / "pyproject.toml", *sorted(source.glob("src/**/*.py"))]
-    install(inputs, INSTALLED / "python/.adapter", lambda: quietly([*pip, source]))
-    return interpreter
-
-
-def node_with_adapter() -> Path:
-    """Compiles a copy of the adapter in node_modules, where it finds the examples' own `pg`."""
-    interpreter, source, package = node(), ADAPTERS / "node", NODE_MODULES / "forebay"
-
-    def build() -> None:
-        shutil.rmtree(package, ignore_errors=True)
-        shutil.copytree(source, package, ignore=shutil.ignore_patterns("node_modules", "tests"))
-        quietly([NODE_MODULES / ".bin/tsc", "--project", package, "--noCheck"])
-
-    inputs = [source / "package.json", source / "tsconfig.json", *sorted(source.glob("src/**/*.ts"))]
-    install(inputs, package / ".installed", build)
-    return interpreter
 
 
 def go(package: str = "...") -> Path:
@@ -111,15 +88,15 @@ LANGUAGES: dict[str, Callable[[Path], Command]] = {
 }
 
 
-def install(inputs: list[Path], stamp: Path, action: Callable[[], None]) -> None:
-    """Runs the action, unless the stamp has the inputs' digest. The first input is the manifest."""
-    with inputs[0].open() as manifest:
+def install(manifest: Path, stamp: Path, action: Callable[[], None]) -> None:
+    """Runs the action, unless the stamp has the manifest's digest."""
+    with manifest.open() as file:
         # Several examples may start at the same time.
-        fcntl.flock(manifest, fcntl.LOCK_EX)
-        digest = hashlib.sha256(b"\0".join(path.read_bytes() for path in inputs)).hexdigest()
+        fcntl.flock(file, fcntl.LOCK_EX)
+        digest = hashlib.sha256(manifest.read_bytes()).hexdigest()
         if stamp.exists() and stamp.read_text() == digest:
             return
-        say(f"Installing {inputs[0].relative_to(EXAMPLES.parent)} into {stamp.parent}")
+        say(f"Installing {manifest.relative_to(EXAMPLES.parent)} into {stamp.parent}")
         action()
         stamp.write_text(digest)
 

@@ -3,6 +3,7 @@
 import json
 import os
 import pwd
+import secrets
 import signal
 import socket
 import subprocess
@@ -26,6 +27,7 @@ POLL_SECONDS = 0.05
 @dataclass
 class Database:
     url: str
+    url_without_login: str
     # The same address for psql and for the libraries.
     variables: dict[str, str]
 
@@ -38,25 +40,29 @@ class Node:
 
 @contextmanager
 def postgres(name: str, schema: Path) -> Iterator[Database]:
-    """Postgres has no password here, so it listens only on a socket in its private folder."""
+    """Postgres listens only on a socket in its private folder. A sidecar relays only logins with a password."""
     with temporary_folder() as folder:
         variables = {"PGHOST": str(folder), "PGPORT": "5432", "PGUSER": "postgres", "PGDATABASE": name}
+        password = variables["PGPASSWORD"] = secrets.token_hex(8)
+        (folder / "password").write_text(password)
         user = unprivileged_user(folder)
 
         def call(program: str, *arguments: str | Path, **options: Any) -> None:
             command, env = [programs.postgres(program), *arguments], environment(**variables)
             subprocess.check_output(command, cwd=folder, env=env, stderr=subprocess.STDOUT, text=True, **options)
 
-        call("initdb", "--username=postgres", "--auth=trust", "-EUTF8", "--no-locale", "--no-sync", "data", **user)
+        login = ["--username=postgres", "--auth=scram-sha-256", "--pwfile=password"]
+        call("initdb", *login, "-EUTF8", "--no-locale", "--no-sync", "data", **user)
         command: Command = [programs.postgres("postgres"), "-D", "data", "-k", folder, "-p", variables["PGPORT"]]
         command += ["--listen_addresses=", "--wal_level=logical", "--fsync=off", "--logging_collector=off"]
-        # Django's connections use UTC, and bypass a node that has another time zone.
+        # The examples' output must not depend on the machine's time zone.
         command += ["--timezone=UTC"]
         with Server(command, folder, **user) as server:
             server.wait_until(lambda: "ready to accept connections" in server.log())
             call("createdb", name)
             call("psql", "--no-psqlrc", "--set=ON_ERROR_STOP=1", "--file", schema)
-            yield Database(f"postgres:///{name}?user=postgres&host={quote(str(folder))}", variables)
+            url = f"postgres:///{name}?host={quote(str(folder))}"
+            yield Database(f"{url}&user=postgres&password={password}", url, variables)
 
 
 @contextmanager
@@ -72,10 +78,21 @@ def forebay(binary: Path, database: Database, *settings: str | Path) -> Iterator
 
 
 @contextmanager
+def sidecar(binary: Path, database: Database, node: Node) -> Iterator[dict[str, str]]:
+    """Returns the variables that lead psql and the libraries to the sidecar, and the URL of its metrics."""
+    metrics_port = free_port()
+    command: Command = [binary, "sidecar", "--origin", database.url_without_login, "--cache", node.url]
+    command += ["--postgres-port=0", f"--metrics-port={metrics_port}", "--log-format=json"]
+    with temporary_folder() as folder, Server(command, folder) as server:
+        server.wait_until(lambda: logged_ports(server.log()))
+        address = {"PGHOST": "127.0.0.1", "PGPORT": str(logged_ports(server.log())["postgres_port"])}
+        yield address | {"METRICS_URL": f"http://127.0.0.1:{metrics_port}/metrics"}
+
+
+@contextmanager
 def redis() -> Iterator[str]:
     binary = programs.find("redis-server", "install it (apt install redis-server)")
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = free_port()
     command: Command = [binary, "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
     with temporary_folder() as folder, Server(command, folder) as server:
         server.wait_until(lambda: "Ready to accept connections" in server.log())
@@ -126,6 +143,11 @@ def temporary_folder() -> Iterator[Path]:
         yield Path(folder)
 
 
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return int(probe.getsockname()[1])
+
+
 def unprivileged_user(folder: Path) -> dict[str, Any]:
     """Postgres refuses to run as root. For root, gives the folder to another user, and returns Popen's options."""
     if os.geteuid() != 0:
@@ -139,9 +161,9 @@ def unprivileged_user(folder: Path) -> dict[str, Any]:
 
 
 def logged_ports(log: str) -> dict[str, int]:
-    """The ports that a node has taken. Empty until the node has logged them."""
+    """The ports that a node or a sidecar has taken. Empty until it has logged them."""
     complete_lines = log.split("\n")[:-1]
-    return next((json.loads(line) for line in complete_lines if '"http_port":' in line), {})
+    return next((json.loads(line) for line in complete_lines if "accepting connections" in line), {})
 
 
 def succeeds(port: int, command: str) -> bool:

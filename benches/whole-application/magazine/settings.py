@@ -1,4 +1,4 @@
-"""The settings of `wagtail start`, for production, and the cache that the variable CACHE names."""
+"""The settings of `wagtail start`, for production, and django-cachalot if CACHALOT_URL is set."""
 
 import os
 from typing import Any
@@ -93,12 +93,8 @@ database: dict[str, Any] = {
 DATABASES = {"default": database}
 CACHES = {"default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"}}
 
-if os.environ["CACHE"] == "forebay":
-    database["ENGINE"] = "forebay.django"
-    database["FOREBAY"] = os.environ["CACHE_URL"]
-
-if os.environ["CACHE"] == "cachalot":
+if cachalot_url := os.environ["CACHALOT_URL"]:
     INSTALLED_APPS.append("cachalot")
     # Processes that don't share this cache would miss each other's writes.
-    CACHES["cachalot"] = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": os.environ["CACHE_URL"]}
+    CACHES["cachalot"] = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": cachalot_url}
     CACHALOT_CACHE = "cachalot"

@@ -1,8 +1,7 @@
 from typing import Any
 
-import forebay
 from django.contrib.syndication.views import Feed
-from django.http import HttpRequest, HttpResponse, JsonResponse
+from django.http import HttpRequest, HttpResponse
 from django.shortcuts import get_object_or_404, redirect
 from django.urls import include, path
 from wagtail import urls as page_urls
@@ -33,11 +32,6 @@ def add_comment(request: HttpRequest, slug: str) -> HttpResponse:
     return redirect(article.url)
 
 
-def counters(_: HttpRequest) -> HttpResponse:
-    """Only the benchmark's report needs this view."""
-    return JsonResponse(forebay.counters())
-
-
 api = WagtailAPIRouter("api")
 api.register_endpoint("pages", PagesAPIViewSet)
 api.register_endpoint("images", ImagesAPIViewSet)
@@ -49,6 +43,5 @@ urlpatterns = [
     path("api/", api.urls),
     path("feed/", LatestArticles()),
     path("comments/<slug:slug>/", add_comment),
-    path("counters", counters),
     path("", include(page_urls)),
 ]

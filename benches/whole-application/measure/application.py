@@ -15,7 +15,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from cases.servers import Postgres, environment_without_settings, postgres_program
+from harness.servers import Postgres, environment_without_settings, postgres_program
 
 from .report import progress
 
@@ -83,8 +83,8 @@ class Application(ABC):
     def edit(self, article: Article) -> Request:
         """Publishes a new text."""
 
-    def environment(self, database_url: str, cache: str = "none", cache_url: str = "") -> dict[str, str]:
-        return environment_without_settings() | {"DATABASE_URL": database_url, "CACHE": cache, "CACHE_URL": cache_url}
+    def environment(self, database_url: str, cachalot_url: str = "") -> dict[str, str]:
+        return environment_without_settings() | {"DATABASE_URL": database_url, "CACHALOT_URL": cachalot_url}
 
     def generate_dump(self, articles: int) -> None:
         progress(f"generating {articles} articles under {self.content}")

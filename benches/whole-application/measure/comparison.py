@@ -33,8 +33,8 @@ class Comparison:
         self.errors = errors
         self.routes = [Route(stack, application, cache) for cache in application.caches]
         self.reference, self.forebay = self.routes[:2]
-        assert self.forebay.node
-        self.node = self.forebay.node
+        assert self.forebay.node and self.forebay.sidecar
+        self.node, self.sidecar = self.forebay.node, self.forebay.sidecar
 
     def play(self, requests: list[Request]) -> dict[Route, Tally]:
         tallies = {route: Tally() for route in self.routes}
@@ -70,5 +70,5 @@ class Comparison:
 
 
 def hit_share(counters: Counter[str]) -> str:
-    reads = counters["hits"] + counters["bypasses"]
-    return f"{counters['hits'] / max(reads, 1):.0%} of {reads:,} reads"
+    statements = counters["hits"] + counters["relayed"]
+    return f"{counters['hits'] / max(statements, 1):.0%} of {statements:,} statements"

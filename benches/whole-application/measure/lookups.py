@@ -9,10 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 
-import forebay
 import psycopg
-
-from cases.servers import HOST, Node, Postgres, eventually
+from harness.servers import HOST, Node, Postgres, eventually
 
 from .client import Client, command
 from .cpu import cpu_seconds
@@ -47,23 +45,23 @@ def measure_hit(postgres: Postgres, node: Node, lookups: int) -> None:
     with (
         psycopg.connect(postgres.url(), autocommit=True) as prepared,
         psycopg.connect(postgres.url(), autocommit=True, prepare_threshold=None) as unprepared,
-        forebay.Connection.connect(postgres.url(), forebay=node.url, autocommit=True) as cached,
+        psycopg.connect(postgres.url(port=node.postgres_port), autocommit=True) as cached,
     ):
         routes = {
             "psycopg, prepared": prepared,
             "psycopg, not prepared": unprepared,
-            "a hit through the adapter": cached,
+            "a hit at the node's Postgres port": cached,
         }
-        eventually("a hit", lambda: bool(time_lookup(cached, 1)) and forebay.counters()["hits"] > 0)
+        eventually("a hit", lambda: bool(time_lookup(cached, 1)) and node.hits() > 0)
         for user in range(1, USERS + 1):
             time_lookup(cached, user)
             time_lookup(cached, user)
-        hits = forebay.counters()["hits"]
+        hits = node.hits()
         seconds: dict[str, list[float]] = {name: [] for name in routes}
         for _ in range(ROUNDS):
             for name, connection in routes.items():
                 seconds[name] += [time_lookup(connection, random.randint(1, USERS)) for _ in range(lookups // ROUNDS)]
-        hits = forebay.counters()["hits"] - hits
+        hits = node.hits() - hits
     reference = statistics.median(seconds["psycopg, prepared"])
     rows: list[dict[str, object]] = [
         {

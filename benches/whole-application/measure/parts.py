@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from functools import partial
 
-from cases.servers import Node, Postgres
+from harness.servers import Node, Postgres
 
 from .application import Article, Request
 from .client import command
@@ -34,7 +34,7 @@ Fault = Callable[[Node], AbstractContextManager[None]]
 
 
 def measure_cost(comparison: Comparison, title: str, requests: list[Request]) -> None:
-    counters = comparison.forebay.counters()
+    counters = comparison.sidecar.counters()
     before = {route: route.cpu_seconds() for route in comparison.routes}
     processes = cpu_seconds_of_children(comparison.forebay.postgres.process.pid)
     tallies = comparison.play(requests)
@@ -42,7 +42,7 @@ def measure_cost(comparison: Comparison, title: str, requests: list[Request]) ->
         route: {name: (seconds - start[name]) / len(requests) for name, seconds in route.cpu_seconds().items()}
         for route, start in before.items()
     }
-    hits = hit_share(comparison.forebay.counters() - counters)
+    hits = hit_share(comparison.sidecar.counters() - counters)
     latency = {route: statistics.mean(tally.seconds) for route, tally in tallies.items()}
     rows: list[dict[str, object]] = [
         {
@@ -109,11 +109,11 @@ def measure_freshness(comparison: Comparison, count: int) -> None:
 
 
 def fill_caches(comparison: Comparison, show: Request) -> Counter[str]:
-    """Returns the adapter's counts for one more read in each process."""
+    """Returns the sidecar's counts for one more read in each process."""
     comparison.play([show] * READS_BEFORE_A_CHANGE)
-    before = comparison.forebay.counters()
+    before = comparison.sidecar.counters()
     comparison.play([show] * PROCESSES)
-    return comparison.forebay.counters() - before
+    return comparison.sidecar.counters() - before
 
 
 def stale_routes(comparison: Comparison, show: Request, change: Change) -> list[Route]:
@@ -132,9 +132,9 @@ def stale_routes(comparison: Comparison, show: Request, change: Change) -> list[
 def measure_outages(comparison: Comparison, make_requests: Callable[[], list[Request]]) -> None:
     rows: list[dict[str, object]] = []
     for name, fault in (("paused", Node.paused), ("killed", Node.killed)):
-        requests, before = make_requests(), comparison.forebay.counters()
+        requests, before = make_requests(), comparison.sidecar.counters()
         tally = play_with_fault(comparison, requests, fault)
-        counters = comparison.forebay.counters() - before
+        counters = comparison.sidecar.counters() - before
         rows.append(
             {
                 "The node is": name,
@@ -143,7 +143,6 @@ def measure_outages(comparison: Comparison, make_requests: Callable[[], list[Req
                 "Different": tally.different,
                 "Median": milliseconds(percentile(tally.seconds, 50)),
                 "Slowest": milliseconds(max(tally.seconds)),
-                "Failures of the cache": counters["failures"],
                 "Hits": hit_share(counters),
             }
         )

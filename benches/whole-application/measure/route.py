@@ -1,17 +1,14 @@
 """A route is one way to run an application: its own Postgres, a cache or none, and two processes."""
 
 import http.client
-import json
 import signal
-import socket
 import subprocess
 import time
-from collections import Counter
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any
 
-from cases.servers import HOST, WAIT_LIMIT_SECONDS, Node, Postgres, Server, postgres_program
+from harness.servers import HOST, WAIT_LIMIT_SECONDS, Listener, Node, Postgres, Server, Sidecar, postgres_program
 
 from .application import Application, Request
 from .cpu import cpu_seconds
@@ -25,14 +22,6 @@ class Response:
     status: int
     body: bytes
     seconds: float
-
-
-class Listener(Server):
-    """A server that is ready when it accepts connections."""
-
-    def is_ready(self) -> bool:
-        with socket.socket() as connection:
-            return connection.connect_ex((HOST, self.port)) == 0
 
 
 class Redis(Listener):
@@ -69,22 +58,33 @@ class WebProcess(Listener):
 
 class Route:
     node: Node | None = None
+    sidecar: Sidecar | None = None
 
     def __init__(self, stack: ExitStack, application: Application, cache: str) -> None:
         self.cache = cache
         self.sent = 0
         self.postgres = stack.enter_context(Postgres(wal_level="logical" if cache == "forebay" else "replica"))
         self.psql(f"--file={application.dump}", "--command=VACUUM ANALYZE", "--command=CHECKPOINT")
-        self.cache_server: Server | None = None
-        if cache == "forebay":
-            self.cache_server = self.node = stack.enter_context(Node(f"--origin={self.postgres.url()}", "--queries"))
-        elif cache == "cachalot":
-            self.cache_server = stack.enter_context(Redis())
-        cache_url = f"redis://{HOST}:{self.cache_server.port}" if self.cache_server else ""
-        environment = application.environment(self.postgres.url(), cache, cache_url)
+        self.cache_servers: list[Server] = []
+        environment = self.start_cache(stack, application)
         self.processes = [stack.enter_context(WebProcess(application, environment)) for _ in range(PROCESSES)]
         # The first request loads the application's code, which is no cost of a cache.
-        self.counters()
+        for process in self.processes:
+            if process.send(Request("/first-request")).status != 404:
+                raise RuntimeError(f"the application has failed:\n{process.end_of_log()}")
+
+    def start_cache(self, stack: ExitStack, application: Application) -> dict[str, str]:
+        """Returns the application's environment."""
+        url = self.postgres.url()
+        if self.cache == "forebay":
+            self.node = stack.enter_context(Node(f"--origin={url}", "--queries"))
+            self.sidecar = stack.enter_context(self.node.sidecar(url))
+            self.cache_servers = [self.node, self.sidecar]
+            return application.environment(self.postgres.url(port=self.sidecar.postgres_port))
+        if self.cache == "cachalot":
+            self.cache_servers = [stack.enter_context(Redis())]
+            return application.environment(url, f"redis://{HOST}:{self.cache_servers[0].port}")
+        return application.environment(url)
 
     def send(self, number: int, request: Request) -> Response:
         self.sent += 1
@@ -94,19 +94,9 @@ class Route:
         command = [postgres_program("psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", self.postgres.url()]
         subprocess.run([*command, *arguments], stdout=subprocess.DEVNULL, check=True)
 
-    def counters(self) -> Counter[str]:
-        """The adapter's counters, summed over the processes."""
-        total: Counter[str] = Counter()
-        for process in self.processes:
-            response = process.send(Request("/counters"))
-            if response.status != 200:
-                raise RuntimeError(f"the application has failed:\n{process.end_of_log()}")
-            total.update(json.loads(response.body))
-        return total
-
     def cpu_seconds(self) -> dict[str, float]:
         return {
             "postgres": cpu_seconds(self.postgres.process.pid),
             "application": sum(cpu_seconds(web.process.pid) for web in self.processes),
-            "cache": cpu_seconds(self.cache_server.process.pid) if self.cache_server else 0,
+            "cache": sum(cpu_seconds(server.process.pid) for server in self.cache_servers),
         }

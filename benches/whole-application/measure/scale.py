@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 
-from cases.servers import HOST, Node, Postgres, environment_without_settings, eventually, free_port
+from harness.servers import HOST, Node, Postgres, environment_without_settings, eventually, free_port
 
 from .client import Client, command
 from .cpu import cpu_seconds

@@ -4,10 +4,7 @@ import json
 import re
 import shutil
 import subprocess
-from pathlib import Path
 from typing import Any
-
-from cases.agent import ADAPTERS
 
 from .application import KEPT, SOURCES, Application, Article, Kind, Request
 from .report import progress
@@ -29,16 +26,11 @@ class Strapi(Application):
         (PROJECT / "public/uploads").mkdir(parents=True, exist_ok=True)
         for name, content_type in json.loads((PROJECT / "content-types.json").read_text()).items():
             add_api(name, content_type)
-        subprocess.run([ADAPTERS / "node/ci", "install"], check=True)
-        [adapter] = (KEPT.parent / "adapters/node").glob("forebay-*.tgz")
-        install_packages(adapter)
+        install_packages()
 
-    def environment(self, database_url: str, cache: str = "none", cache_url: str = "") -> dict[str, str]:
+    def environment(self, database_url: str, cachalot_url: str = "") -> dict[str, str]:
         own = {"NODE_ENV": "production", "STRAPI_TELEMETRY_DISABLED": "true"}
-        if cache == "forebay":
-            own |= {"NODE_OPTIONS": f'--require "{PROJECT}/node_modules/forebay/dist/register.js"'}
-            own |= {"FOREBAY_URL": cache_url}
-        return super().environment(database_url, cache, cache_url) | own
+        return super().environment(database_url, cachalot_url) | own
 
     def generate(self, articles: int, environment: dict[str, str]) -> None:
         command = ["node", str(PROJECT / "content.js"), str(articles), str(self.content / "catalog.json")]
@@ -105,14 +97,13 @@ def write(method: str, path: str, **data: str) -> Request:
     return Request(path, method, json.dumps({"data": data}), {"Content-Type": "application/json"}, status)
 
 
-def install_packages(adapter: Path) -> None:
-    stamp, wanted = PROJECT / "stamp", (PROJECT / "package.json").read_bytes() + adapter.read_bytes()
+def install_packages() -> None:
+    stamp, wanted = PROJECT / "stamp", (PROJECT / "package.json").read_bytes()
     if not stamp.exists() or stamp.read_bytes() != wanted:
         progress(f"installing Strapi under {PROJECT}")
-        shutil.rmtree(PROJECT / "node_modules/forebay", ignore_errors=True)
         # Strapi's peer dependencies serve only the admin panel.
         options = ["--no-save", "--legacy-peer-deps", "--no-audit", "--no-fund", "--loglevel=error"]
-        subprocess.run(["npm", "install", *options, adapter], cwd=PROJECT, stdout=subprocess.DEVNULL, check=True)
+        subprocess.run(["npm", "install", *options], cwd=PROJECT, stdout=subprocess.DEVNULL, check=True)
         stamp.write_bytes(wanted)
 
 

@@ -21,13 +21,13 @@ class Wagtail(Application):
     def install(self) -> None:
         """Wagtail runs in the benchmark's own environment."""
 
-    def environment(self, database_url: str, cache: str = "none", cache_url: str = "") -> dict[str, str]:
+    def environment(self, database_url: str, cachalot_url: str = "") -> dict[str, str]:
         own = {
             "DJANGO_SETTINGS_MODULE": "magazine.settings",
             "MEDIA_ROOT": str(self.content / "media"),
             "PYTHONPATH": f"{SOURCES}:{self.content}",
         }
-        return super().environment(database_url, cache, cache_url) | own
+        return super().environment(database_url, cachalot_url) | own
 
     def generate(self, articles: int, environment: dict[str, str]) -> None:
         fill = f"from magazine.content import generate; generate({articles}, {str(self.content / 'catalog.json')!r})"

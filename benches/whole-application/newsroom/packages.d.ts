@@ -12,11 +12,6 @@ declare module "@strapi/strapi" {
     contentTypes: Record<string, unknown>;
     documents(type: string): { create(options: { data: object; status: string }): Promise<Row> };
     db: { query(type: string): Record<"findOne" | "create", (options: object) => Promise<Row>> };
-    server: { router: { get(path: string, handle: (context: { body: unknown }) => void): void } };
   }
   export function createStrapi(): Strapi;
-}
-
-declare module "forebay" {
-  export function counters(): Record<string, number>;
 }

@@ -2,20 +2,22 @@
 
 import logging
 import os
+import re
 import time
 from decimal import Decimal
-from unittest import mock, skipIf
+from unittest import skipIf
+from urllib.request import ProxyHandler, build_opener
 
-import forebay
 import psycopg
 from django.core.cache import cache
 from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
+from django.test.utils import CaptureQueriesContext
 from products import affordable, count_products, discount, get_product
 from shop.models import Brand, Product
 
 CACHE = os.environ["SHOP_CACHE"]
-# Generous, because a busy machine can open the adapter's circuit breaker for 30 seconds at a time.
+# Only a failure waits this long, so the limit can suit a slow and busy machine.
 TIMEOUT_SECONDS = 120
 POLL_SECONDS = 0.05
 
@@ -32,10 +34,20 @@ def attempts():
     raise TimeoutError(f"no success in {TIMEOUT_SECONDS} seconds")
 
 
+def hits():
+    """The number of reads that the sidecar has answered from the cache."""
+    if CACHE == "redis":
+        return 0
+    with build_opener(ProxyHandler({})).open(os.environ["METRICS_URL"]) as metrics:
+        return int(re.search(rb"^forebay_port_hits_total (\d+)", metrics.read(), re.MULTILINE)[1])
+
+
 def with_query_count(read):
-    """Counts at the driver, because assertNumQueries also counts the reads that Forebay answers."""
-    with mock.patch.object(psycopg.Cursor, "execute", autospec=True, side_effect=psycopg.Cursor.execute) as execute:
-        return read(), execute.call_count
+    """Counts the queries that reach Postgres. assertNumQueries also counts the reads that Forebay answers."""
+    before = hits()
+    with CaptureQueriesContext(connection) as queries:
+        result = read()
+    return result, len(queries) - (hits() - before)
 
 
 def from_cache(read):
@@ -62,8 +74,9 @@ class Committed(TransactionTestCase):
         return fields(product), fields(product.brand), list(map(fields, cheap)), count_products(self.acme.pk)
 
     def read_all_from_postgres(self):
-        # Cache-aside skips the cache in a transaction, and the adapter skips it in `uncached`.
-        with transaction.atomic(), forebay.uncached():
+        # Cache-aside skips the cache in a transaction, and Forebay skips it at this isolation level.
+        with transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
             result, queries = with_query_count(self.read_all)
         self.assertEqual(queries, 3)
         return result
@@ -122,7 +135,7 @@ class Committed(TransactionTestCase):
 
     @skipIf(CACHE == "redis", "cache-aside misses it")
     def test_a_write_of_another_program_arrives(self):
-        with psycopg.connect() as other:
+        with psycopg.connect(os.environ["DIRECT_URL"]) as other:
             other.execute("UPDATE shop_product SET name = 'Teapot'")
         for _ in attempts():
             if from_cache(lambda: get_product(self.pk)).name == "Teapot":

@@ -4,20 +4,20 @@ import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { after, beforeEach, mock, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import { uncached } from "forebay";
 import pg from "pg";
 import { db } from "./database.mjs";
 import { AFFORDABLE, CART, PRODUCT } from "./queries.mjs";
 import { server } from "./server.mjs";
 
 const CACHE = process.env.SHOP_CACHE;
-// Generous, because a busy machine can open the adapter's circuit breaker for 30 seconds at a time.
+// Only a failure waits this long, so the limit can suit a slow and busy machine.
 const TIMEOUT_MS = 120_000;
 const POLL_MS = 50;
 
 const { affordable, cart, getProduct } = await import(`./${process.env.SHOP_VERSION}/products.mjs`);
 const redis = CACHE === "redis" ? (await import("./before/cache.mjs")).cache : null;
-// Each query with parameters that reaches Postgres begins with a Parse message.
+const direct = new pg.Pool({ connectionString: process.env.DIRECT_URL });
+// Each query with parameters begins with a Parse message.
 const parses = mock.method(pg.Connection.prototype, "parse").mock;
 // Hides the log lines for errors of the cache.
 mock.method(console, "warn", () => {});
@@ -36,9 +36,18 @@ async function eventually(attempt, deadline = performance.now() + TIMEOUT_MS) {
   }
 }
 
+/** The number of reads that the sidecar has answered from the cache. */
+async function hits() {
+  if (CACHE === "redis") return 0;
+  const metrics = await (await fetch(process.env.METRICS_URL)).text();
+  return Number(metrics.match(/^forebay_port_hits_total (\d+)/m)[1]);
+}
+
+/** Counts the queries that reach Postgres. */
 async function withQueryCount(read) {
-  const before = parses.callCount();
-  return { result: await read(), queries: parses.callCount() - before };
+  const count = async () => parses.callCount() - (await hits());
+  const before = await count();
+  return { result: await read(), queries: (await count()) - before };
 }
 
 /** Repeats a read until it runs no query. While the cache is down, reads once. */
@@ -65,7 +74,7 @@ beforeEach(async () => {
 after(async () => {
   server.close();
   redis?.disconnect();
-  await db.end();
+  await Promise.all([db.end(), direct.end()]);
 });
 
 test("a read queries Postgres only without a cache", async () => {
@@ -86,7 +95,7 @@ test("arrays and NULL give the rows of Postgres after each write", async () => {
   for (const price of ["19.90", "20.01"]) {
     await send("PUT", `/products/${kettle.id}/price`, price);
     for (const [read, sql, values] of reads) {
-      const { rows } = await uncached(() => db.query(sql, values));
+      const { rows } = await direct.query(sql, values);
       assert.deepEqual(await read(values), rows);
       assert.deepEqual(await fromCache(() => read(values)), rows);
     }
@@ -129,6 +138,6 @@ test("only cache-aside misses plain SQL", async () => {
 
 test("a write of another program arrives", { skip: CACHE === "redis" && "cache-aside misses it" }, async () => {
   const sql = `UPDATE products SET name = 'Teapot' WHERE id = ${kettle.id}`;
-  execFileSync(process.env.PSQL, ["--no-psqlrc", "--command", sql]);
+  execFileSync(process.env.PSQL, ["--no-psqlrc", "--command", sql, process.env.DIRECT_URL]);
   await eventually(async () => assert.equal((await fromCache(page)).name, "Teapot"));
 });

@@ -1,6 +1,5 @@
 import os
 import sys
-from importlib import import_module
 from pathlib import Path
 
 # Selects the modules of before/ or after/.
@@ -9,5 +8,6 @@ sys.path.append(str(Path(__file__).parent.parent / os.environ["SHOP_VERSION"]))
 INSTALLED_APPS = ["shop"]
 ROOT_URLCONF = "shop.urls"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
-DATABASES = import_module("databases").DATABASES
+# PGHOST and PGPORT lead to Postgres before the port, and to a sidecar after it.
+DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "shop"}}
 CACHES = {"default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": os.environ["REDIS_URL"]}}

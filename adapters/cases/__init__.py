@@ -1,1 +1,0 @@
-"""The cases that every adapter passes. README.md explains them."""

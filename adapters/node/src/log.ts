@@ -1,3 +1,0 @@
-export function log(message: string): void {
-  console.warn(`forebay: ${message}`);
-}

@@ -1,1 +1,0 @@
-"""Runs Django's and SQLAlchemy's own tests with the Python adapter."""

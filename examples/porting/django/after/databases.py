@@ -1,3 +1,0 @@
-import os
-
-DATABASES = {"default": {"ENGINE": "forebay.django", "FOREBAY": os.environ["FOREBAY_URL"], "NAME": "shop"}}
