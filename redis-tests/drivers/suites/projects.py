@@ -96,16 +96,18 @@ class Psycopg(Suite):
     must_hit = False
 
     def run(self, run: Run) -> Outcomes:
-        """Tests the psycopg of the sources, which is older than the installed one."""
+        """Tests the psycopg of the sources. Its slow tests for leaks of Python objects are left out."""
         selection = "not timing and not mypy and not flakey and not refcount"
         variables = {
             "PYTHONPATH": f"{self.sources}/psycopg:{self.sources}/psycopg_pool",
+            # The tests of the pool start pproxy.
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
             "PSYCOPG_IMPL": "python",
             "PSYCOPG_TEST_DSN": "host={PGHOST} port={PGPORT} user={PGUSER} dbname={PGDATABASE}".format(
                 **run.environment
             ),
         }
-        return self.pytest(run, ["-m", selection, "-W", "ignore::DeprecationWarning"], **variables)
+        return self.pytest(run, ["-m", selection, "-k", "not leak", "-W", "ignore::DeprecationWarning"], **variables)
 
 
 class Asyncpg(Suite):
