@@ -124,7 +124,7 @@ test-drivers: build-tests
 # With the tests' own features, sqlx is not compiled again.
 test-all-drivers: build-tests
 	cargo build --workspace $(OPTIMIZED) --bin with-sqlx --test end_to_end
-	redis-tests/drivers/run --all -k "$(ONLY)"
+	redis-tests/drivers/run --all --usual-learning -k "$(ONLY)"
 
 test-deploy:
 	redis-tests/scripts/setup clients

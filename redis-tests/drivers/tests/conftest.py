@@ -41,6 +41,7 @@ class Port:
 
 def pytest_addoption(parser):
     parser.addoption("--all", action="store_true", help="also test the drivers that are slow to install or start")
+    parser.addoption("--usual-learning", action="store_true", help="run without DEBUG LEARN-AT-FIRST-SIGHT")
 
 
 def pytest_collection_modifyitems(config, items):
@@ -69,10 +70,13 @@ def direct_url(postgres):
 
 
 @pytest.fixture(scope="session")
-def ports(postgres):
+def ports(postgres, pytestconfig):
     origin = postgres.url(DATABASE)
     with ExitStack() as stack:
-        node = stack.enter_context(Node(f"--origin={origin}", "--queries"))
+        node = stack.enter_context(Node(f"--origin={origin}", "--queries", "--enable-debug-command=yes"))
+        # A node learns for a tenth of the time, so the hundreds of queries would take minutes.
+        if not pytestconfig.getoption("--usual-learning"):
+            assert node.accepts("DEBUG LEARN-AT-FIRST-SIGHT")
         servers = {"node": node, "sidecar": stack.enter_context(node.sidecar(origin))}
         yield {name: Port(postgres.url(DATABASE, USER, each.postgres_port), each) for name, each in servers.items()}
 

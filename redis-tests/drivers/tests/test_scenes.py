@@ -27,16 +27,18 @@ def await_hits(port, session, reads):
     """Repeats the reads in rounds, so that the port learns all of them at once."""
     missing = dict(reads)
 
-    def all_have_hit():
+    def another_has_hit():
+        before = len(missing)
         for read, expected in list(missing.items()):
             answer, is_hit = port.counted(partial(session.ask, read))
             assert answer == expected, f"{read.request} from {'the cache' if is_hit else 'Postgres'}"
             if is_hit:
                 del missing[read]
-        return not missing
+        return len(missing) < before
 
     try:
-        eventually("hits", all_have_hit)
+        while missing:
+            eventually("hits", another_has_hit)
     except TimeoutError as error:
         pytest.fail("\n".join([f"{error} of these reads:", *(str(read.request) for read in missing)]), pytrace=False)
 
