@@ -13,6 +13,7 @@ from psycopg_pool import ConnectionPool
 
 NAME = "SELECT name FROM items WHERE id = %s"
 RENAME = "UPDATE items SET name = %s WHERE id = 1"
+SLEEPERS = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 NAMES = {1: "kettle", 2: "teapot", 3: "Straße"}
 
 
@@ -46,9 +47,7 @@ def test_parameters_of_rare_types_hit(port, cursor_factory):
     values = {
         "clock": time(12, 34, 56, 789000),
         "local_time": datetime(2024, 2, 29, 12, 34, 56, 789012),
-        "span": timedelta(days=423, hours=4, minutes=5, seconds=6),
         "binary_document": Jsonb({"a": [None], "b": 1}),
-        "address": ip_interface("192.0.2.1/24"),
         "feeling": "glad",
         "padded": "ab",
         "amount": 3,
@@ -56,6 +55,18 @@ def test_parameters_of_rare_types_hit(port, cursor_factory):
     sql = f"SELECT label FROM samples WHERE {' AND '.join(f'{column} = %({column})s' for column in values)}"
     with psycopg.connect(port.url, autocommit=True, cursor_factory=cursor_factory) as connection:
         port.await_hit(lambda: connection.execute(sql, values).fetchall(), [("everyday",)])
+
+
+@pytest.mark.parametrize(
+    ("column", "value"),
+    [("span", timedelta(days=423, hours=4, minutes=5, seconds=6)), ("address", ip_interface("192.0.2.1/24"))],
+)
+def test_uncommon_type_hits_as_text_and_is_relayed_as_binary(port, reader, column, value):
+    def read(placeholder):
+        return reader.execute(f"SELECT label FROM samples WHERE {column} = {placeholder}", [value]).fetchall()
+
+    port.await_hit(partial(read, "%t"), [("everyday",)])
+    assert [port.counted(partial(read, "%b")) for _ in range(5)] == [([("everyday",)], False)] * 5
 
 
 def in_block(connection, name):
@@ -125,9 +136,7 @@ def test_each_time_zone_has_its_own_hits(port, reader):
 def test_cancel_request_stops_a_statement(port, reader, postgres):
     with ThreadPoolExecutor() as threads:
         sleeping = threads.submit(reader.execute, "SELECT pg_sleep(60)")
-        eventually(
-            "the statement", lambda: postgres.execute("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
-        )
+        eventually("the statement", lambda: postgres.execute(SLEEPERS))
         reader.cancel_safe()
         with pytest.raises(psycopg.errors.QueryCanceled):
             sleeping.result()
