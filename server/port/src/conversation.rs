@@ -103,6 +103,7 @@ enum Sender {
     Client,
     /// The port repeats a request that it has answered itself. The client gets only an error.
     Replay,
+    /// The port sends it in a batch of its own. The client gets only a fatal error.
     Probe,
 }
 
@@ -151,9 +152,9 @@ impl Conversation {
         self.expected.is_empty() && self.request_left == 0 && self.reply_left == 0 && !self.is_unsynced && !self.is_lost
     }
 
-    /// True while a probe has replies outstanding.
+    /// True if the next reply belongs to a probe.
     pub(crate) fn is_probing(&self) -> bool {
-        self.expected.back().is_some_and(|last| last.sender == Sender::Probe)
+        self.expected.front().is_some_and(|first| first.sender == Sender::Probe)
     }
 
     #[inline]

@@ -11,6 +11,8 @@
 //!    reported yet. It has the position of its load, and counts unless a barrier has reached that.
 //! 4. One barrier runs at a time, and serves all reads that arrived before it began. A read that would
 //!    wait for more than a moment goes to Postgres.
+//! 5. A barrier lasts for [`BARRIER_LIFETIME`] from its start. A commit that cannot reach a node waits
+//!    for longer than that, so no port misses it, even at a node that was paused or cut off.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -21,7 +23,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::Shared;
+use crate::cluster::facts::PortSwitches;
 use crate::cluster::{Answer, COMMAND, Urgency};
+use crate::moment::Moment;
 
 /// The longest time that a read waits for a barrier, counted from the barrier's start.
 const LONGEST_WAIT: Duration = Duration::from_millis(5);
@@ -33,6 +37,10 @@ const LONGEST_WAIT_IN_TESTS: Duration = Duration::from_secs(1);
 const LONGEST_COMMIT_WAIT: Duration = Duration::from_secs(1);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The time after the start of its last barrier at which a port stops its hits. A port with readers
+/// begins the next one after half of it.
+pub const BARRIER_LIFETIME: Duration = Duration::from_millis(700);
+
 /// The pause after a barrier has failed. Reads go to Postgres meanwhile.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -43,6 +51,8 @@ pub(crate) struct Freshness {
     covered: AtomicU64,
     /// The highest position of a barrier.
     position: AtomicU64,
+    /// The latest start of a barrier that has passed.
+    began: Moment,
     /// True if a cached read has come since the last barrier that nobody waited for.
     has_readers: AtomicBool,
     /// The barrier under way.
@@ -57,15 +67,6 @@ struct Running {
 }
 
 impl Freshness {
-    /// True if the cache may answer a read that arrives now, without a barrier.
-    #[inline]
-    pub(crate) fn is_current(&self) -> bool {
-        if !self.has_readers.load(Relaxed) {
-            self.has_readers.store(true, Relaxed);
-        }
-        self.signs.load(SeqCst) <= self.covered.load(SeqCst)
-    }
-
     /// True if a result from this position can show no commit that other entries lack.
     #[inline]
     pub(crate) fn has_reached(&self, position: u64) -> bool {
@@ -78,7 +79,8 @@ impl Freshness {
         self.signs.fetch_add(1, SeqCst);
     }
 
-    fn pass(&self, signs: u64, position: u64) {
+    fn pass(&self, began: Instant, signs: u64, position: u64) {
+        self.began.advance_to(began);
         self.position.fetch_max(position, SeqCst);
         self.covered.fetch_max(signs, SeqCst);
         self.passed.notify_waiters();
@@ -86,6 +88,24 @@ impl Freshness {
 }
 
 impl Shared {
+    /// True if the cache may answer a read that arrives now, without a barrier.
+    #[inline]
+    pub(crate) fn is_current(self: &Arc<Self>, switches: PortSwitches) -> bool {
+        let freshness = &self.freshness;
+        if !freshness.has_readers.load(Relaxed) {
+            freshness.has_readers.store(true, Relaxed);
+        }
+        let age = if switches.ignores_lifetime { Duration::ZERO } else { freshness.began.elapsed() };
+        if age >= BARRIER_LIFETIME {
+            freshness.signs.fetch_add(1, SeqCst);
+            return false;
+        }
+        if age >= BARRIER_LIFETIME / 2 {
+            self.request_barrier(0);
+        }
+        freshness.signs.load(SeqCst) <= freshness.covered.load(SeqCst) || switches.ignores_signs
+    }
+
     /// Counts a sign. With `is_last`, the client may read next, so the barrier for that read starts now.
     #[inline]
     pub(crate) fn note_sign(self: &Arc<Self>, is_last: bool) {
@@ -115,7 +135,7 @@ impl Shared {
 
     /// Waits until a commit is visible through all ports, for at most a second.
     pub(crate) async fn await_commit(&self, has_migrated: bool) {
-        let (signs, deadline) = (self.freshness.signs.load(SeqCst), Instant::now() + LONGEST_COMMIT_WAIT);
+        let (signs, began) = (self.freshness.signs.load(SeqCst), Instant::now());
         if self.facts.switches().skips_commit_waits {
             return;
         }
@@ -126,17 +146,18 @@ impl Shared {
         match self.cluster.call(&[COMMAND, b"COMMIT"], Urgency::Needed, LONGEST_COMMIT_WAIT, &mut Vec::new()).await {
             // The feed is behind, or has nothing to follow.
             Ok(Answer::Number(0)) => {}
-            Ok(Answer::Number(position)) => self.freshness.pass(signs, position),
+            Ok(Answer::Number(position)) => self.freshness.pass(began, signs, position),
             failed => {
                 self.counters.unconfirmed_commits.fetch_add(1, Relaxed);
-                return if failed.is_err() {
-                    self.facts.note_silence()
-                };
+                if failed.is_err() {
+                    self.facts.note_silence();
+                }
+                return;
             }
         }
         if has_migrated {
             self.texts.end_pauses();
-            let _late = tokio::time::timeout_at(deadline.into(), self.facts.refresh(true)).await;
+            let _late = tokio::time::timeout_at((began + LONGEST_COMMIT_WAIT).into(), self.facts.refresh(true)).await;
         }
     }
 
@@ -154,12 +175,12 @@ impl Shared {
     async fn run_barriers(self: Arc<Self>) {
         let (freshness, mut reply) = (&self.freshness, Vec::new());
         loop {
-            let signs = freshness.signs.load(SeqCst);
+            let (signs, began) = (freshness.signs.load(SeqCst), Instant::now());
             self.counters.barriers.fetch_add(1, Relaxed);
             let answer = self.cluster.call(&[COMMAND, b"SYNC"], Urgency::Optional, BARRIER_TIMEOUT, &mut reply).await;
             let is_passed = matches!(answer, Ok(Answer::Number(_)));
             match answer {
-                Ok(Answer::Number(position)) => freshness.pass(signs, position),
+                Ok(Answer::Number(position)) => freshness.pass(began, signs, position),
                 Ok(_) => tokio::time::sleep(RETRY_PAUSE).await,
                 Err(_) => self.facts.note_silence(),
             }

@@ -21,6 +21,7 @@
 //! | `statement` | the effect of a text, and its values as parameters; pure |
 //! | `texts` | what all connections know about a read |
 //! | `cluster`, `freshness` | the requests to the cluster, and the barriers |
+//! | `moment` | a time that threads share |
 
 #![forbid(unsafe_code)]
 
@@ -32,6 +33,7 @@ mod freshness;
 mod listener;
 mod login;
 mod message;
+mod moment;
 mod session;
 mod statement;
 mod texts;
@@ -45,6 +47,7 @@ use tokio_rustls::TlsAcceptor;
 pub use cluster::facts::{ClusterFacts, PortSwitches};
 pub use cluster::remote::{NodeAddress, Remote};
 pub use cluster::{COMMAND, Link, Pending, Urgency};
+pub use freshness::BARRIER_LIFETIME;
 pub use listener::{Listeners, Port, thread_index};
 
 /// The settings of a port.
@@ -77,7 +80,7 @@ pub struct PortCounters {
     pub relayed: AtomicU64,
     /// The queries of the port for the role and the settings of a connection.
     pub probes: AtomicU64,
-    /// The barriers that reads have needed.
+    /// The barriers for reads.
     pub barriers: AtomicU64,
     /// The cached reads that were relayed because a barrier was late.
     pub late_reads: AtomicU64,

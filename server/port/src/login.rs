@@ -35,6 +35,7 @@ const MAX_PARAMETERS: usize = 256;
 const OK: i32 = 0;
 const CLEAR_PASSWORD: i32 = 3;
 const SASL: i32 = 10;
+const SASL_FINAL: i32 = 12;
 
 const WITH_CHANNEL_BINDING: &[u8] = b"-PLUS";
 
@@ -181,20 +182,20 @@ impl Login<'_> {
             tokio::select! {
                 reply = self.server.next_message(MAX_MESSAGE) => {
                     let (tag, length) = reply.map_err(closed)?;
-                    if tag == b'R' && Fields(&self.server.input[HEADER..length]).int() == Some(OK) {
+                    let code = Fields(&self.server.input[HEADER..length]).int().filter(|_| tag == b'R');
+                    if code == Some(OK) {
                         return self.check_identity();
                     }
                     self.relay_challenge(tag, length)?;
-                    awaits_client |= tag == b'R';
+                    awaits_client |= code.is_some_and(|code| code != SASL_FINAL);
                 }
                 request = self.client.next_message(MAX_MESSAGE), if awaits_client => {
                     let too_large = || Refusal("08P01", "a message of the login has an invalid length".to_owned(), "");
                     let (tag, length) = request.map_err(|it| (it.kind() == io::ErrorKind::InvalidData).then(too_large))?;
-                    // Any other message waits until the login has ended. Postgres' own timeout limits that.
-                    if tag == b'p' {
-                        self.relay_answer(length)?;
-                    } else if tag == b'X' {
-                        return Err(None);
+                    match tag {
+                        b'p' => self.relay_answer(length)?,
+                        b'X' => return Err(None),
+                        _ => return Err(Some(Refusal("08P01", "the login needs a password first".to_owned(), ""))),
                     }
                     awaits_client = false;
                 }

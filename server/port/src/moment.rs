@@ -8,8 +8,14 @@ use std::time::{Duration, Instant};
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Microseconds since [`START`], rounded down, plus 1. The default, 0, is before all times.
-#[derive(Default)]
 pub(crate) struct Moment(AtomicU64);
+
+impl Default for Moment {
+    fn default() -> Moment {
+        LazyLock::force(&START);
+        Moment(AtomicU64::new(0))
+    }
+}
 
 impl Moment {
     /// Does nothing if it is later already.

@@ -11,6 +11,7 @@ mod lift;
 pub(crate) mod parameters;
 
 use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
 use bytes::Bytes;
 use forebay_origin::{MAX_TEXT, Token, is_select, tokens};
@@ -48,6 +49,7 @@ pub(crate) struct Read {
     pub(crate) depends_on_parse: bool,
     /// The state of the session at the `Parse`.
     pub(crate) parsed_in: Option<History>,
+    pub(crate) parsed_at: Instant,
 }
 
 #[derive(Default)]
@@ -122,6 +124,7 @@ impl Read {
             values: lifted.values,
             depends_on_parse: tokens.iter().any(has_digit),
             parsed_in: reader.history,
+            parsed_at: Instant::now(),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! What all connections of a port know about a read: whether the cluster caches it, and which columns
 //! Postgres returns for it.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
@@ -14,6 +14,7 @@ use forebay_origin::{Profile, QueryDigest, QueryText, is_common_type, tokens};
 use smallvec::SmallVec;
 
 use crate::cluster::facts::Knowledge;
+use crate::moment::Moment;
 use crate::session::KnownSession;
 
 /// The most bytes of all texts and variants. At this limit, all are forgotten.
@@ -21,8 +22,6 @@ const MAX_BYTES: usize = 32 << 20;
 
 /// The estimated bytes of a text or a variant, besides its SQL.
 const BYTES_BESIDE_TEXT: usize = 256;
-
-static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 #[derive(Default)]
 pub(crate) struct Texts {
@@ -40,6 +39,8 @@ pub(crate) struct Text {
     types: Vec<u32>,
     /// Twice the serial of the hazards that it was last compared with, plus 1 if it has one.
     hazard: AtomicU64,
+    /// True once the cluster has cached one of its variants.
+    pub(crate) was_cached: AtomicBool,
     /// The pause of its variant that was refused last.
     pub(crate) pause: Pause,
 }
@@ -53,16 +54,22 @@ pub(crate) struct Variant {
     pub(crate) handle: String,
     /// The type of each parameter, if it is known.
     pub(crate) types: Vec<u32>,
-    /// The columns that Postgres has returned to a client, with the format code of text.
-    pub(crate) columns: ArcSwapOption<Bytes>,
+    pub(crate) verified: ArcSwapOption<Verified>,
     /// True if the cluster has last said that it answers the query.
     pub(crate) is_cached: AtomicBool,
     pub(crate) pause: Pause,
 }
 
-/// The end of a time in which the cluster is not asked, in milliseconds since [`START`]. 0 for none.
+/// The columns of a query, and the time at which Postgres has returned them to a client.
+pub(crate) struct Verified {
+    /// The body of a `RowDescription`, with the format code of text.
+    pub(crate) columns: Bytes,
+    pub(crate) at: Instant,
+}
+
+/// The end of a time in which the cluster is not asked.
 #[derive(Default)]
-pub(crate) struct Pause(AtomicU64);
+pub(crate) struct Pause(Moment);
 
 impl Texts {
     #[inline]
@@ -73,7 +80,8 @@ impl Texts {
         }
         self.make_room(2 * (key.0.len() + size_of_val(&key.1[..])));
         let (serial, (sql, types)) = (self.serials.fetch_add(1, Relaxed), key.clone());
-        let text = Arc::new(Text { serial, sql, types, hazard: AtomicU64::new(0), pause: Pause::default() });
+        let (hazard, was_cached, pause) = Default::default();
+        let text = Arc::new(Text { serial, sql, types, hazard, was_cached, pause });
         Arc::clone(&self.texts.entry(key).or_insert(text))
     }
 
@@ -102,10 +110,10 @@ impl Texts {
     /// Ends all pauses, because a migration may have removed their reasons.
     pub(crate) fn end_pauses(&self) {
         for variant in &self.variants {
-            variant.pause.0.store(0, Relaxed);
+            variant.pause.0.clear();
         }
         for text in &self.texts {
-            text.pause.0.store(0, Relaxed);
+            text.pause.0.clear();
         }
     }
 
@@ -147,24 +155,20 @@ impl Variant {
         let definition = profile.definition_of(&sql);
         // No group has the digest of a refused text.
         let handle = QueryDigest::of(&format!("{refusal}{definition}")).handle(&lists);
-        let (columns, is_cached, pause) = Default::default();
-        Variant { profile, definition, refusal, handle, types, columns, is_cached, pause }
+        let (verified, is_cached, pause) = Default::default();
+        Variant { profile, definition, refusal, handle, types, verified, is_cached, pause }
     }
 }
 
 impl Pause {
     pub(crate) fn begin(&self, length: Duration) {
         if !length.is_zero() {
-            self.0.store((START.elapsed() + length).as_millis() as u64, Relaxed);
+            self.0.advance_to(Instant::now() + length);
         }
     }
 
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
-        match self.0.load(Relaxed) {
-            0 => false,
-            end if (START.elapsed().as_millis() as u64) < end => true,
-            end => self.0.compare_exchange(end, 0, Relaxed, Relaxed).is_err(),
-        }
+        self.0.elapsed().is_zero()
     }
 }

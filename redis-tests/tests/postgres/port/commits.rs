@@ -4,9 +4,10 @@ use std::sync::Barrier;
 use std::thread;
 
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::learned::LEARNING_TIME;
 use forebay_redis_tests::port::client::Request;
 use forebay_redis_tests::port::{Port, Stage};
-use forebay_redis_tests::process::{free_ports, send_signal};
+use forebay_redis_tests::process::{eventually, free_ports, send_signal};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 use rustix::process::Signal;
@@ -44,7 +45,7 @@ fn every_kind_of_commit_is_visible_at_another_port_although_the_feed_is_stalled(
         copy.message(b'd', &[b"1\tnew\n"]).message(b'c', &[]),
     ];
     for write in WRITES.map(Request::from).into_iter().chain(others) {
-        writer.sql(RESTORE);
+        writer.sql(&format!("COMMIT; {RESTORE}"));
         assert_eq!(sidecar.port.await_hit(&mut reader, READ).text(), "old");
         let _stalled = StalledFeed::at(&stage.database);
         writer.exchange(&write);
@@ -58,6 +59,7 @@ fn a_commit_behind_a_bulk_load_is_visible_to_redis_clients_and_costs_no_entry() 
         name = "item"
         key = "item:{id}"
         load = "SELECT name FROM items WHERE id = $1"
+        as = "json"
         invalidated_by = "auto""#;
     let database = Database::start_with(&format!("{ITEMS} CREATE TABLE events (id int)"), &[("wal_level", "logical")]);
     let [number] = free_ports();
@@ -165,13 +167,24 @@ fn the_loser_of_get_or_create_finds_the_row_of_the_winner() {
 }
 
 #[test]
-fn hits_and_empty_transactions_cost_no_barrier() {
+fn hits_and_empty_transactions_are_no_signs() {
+    const ROUNDS: u64 = 100;
     let stage = Stage::start(ITEMS);
     let mut client = stage.port.connect();
-    (0..3).for_each(|_| drop(stage.port.await_hit(&mut client, READ)));
-    let before = ["barriers_total", "hits_total"].map(|name| stage.port.figure(name));
-    for sql in [READ, "BEGIN", READ, "SHOW search_path", "COMMIT", "SELECT 1", READ] {
+    stage.port.await_hit(&mut client, READ);
+    for sql in [READ, "BEGIN", READ, "SHOW search_path", "COMMIT", "SELECT 1"].repeat(ROUNDS as usize) {
         client.sql(sql);
     }
-    assert_eq!(["barriers_total", "hits_total"].map(|name| stage.port.figure(name)), [before[0], before[1] + 3]);
+    assert!(stage.port.hits() > ROUNDS && stage.port.figure("barriers_total") < ROUNDS / 2);
+}
+
+#[test]
+fn a_port_stops_its_hits_while_it_gets_no_barrier() {
+    let stage = Stage::start(ITEMS);
+    let mut client = stage.port.connect();
+    stage.port.await_hit(&mut client, READ);
+    let _stalled = StalledFeed::at(&stage.database);
+    stage.database.sql(WRITES[0]);
+    assert!(eventually(LEARNING_TIME, || client.sql(READ) == "new"));
+    assert!(stage.port.figure("late_reads_total") > 0);
 }

@@ -80,21 +80,26 @@ fn request(random: &mut StdRng) -> Request {
                 request.parse("", read, &[]).bind("", "", &values, formats).describe(b'P', "").execute("", rows).sync()
             }
             6 => request.bind("", name, &values, formats).execute("", rows).sync(),
-            7 => request.parse(name, read, &[]).describe(b'S', name).sync(),
+            7 => without_portal(request).parse(name, read, &[]).describe(b'S', name).sync(),
             _ => (0..random.random_range(1..4)).fold(request, |request, _| any_message(request, random)).sync(),
         }
     })
+}
+
+/// After a hit, the finished portal does not outlast its statement, as it would in Postgres.
+fn without_portal(request: Request) -> Request {
+    request.close(b'P', "")
 }
 
 fn any_message(request: Request, random: &mut StdRng) -> Request {
     let [name, portal] = [(); 2].map(|()| *["", "", "first"].choose(random).unwrap());
     let (kind, other) = (*b"SP".choose(random).unwrap(), *OTHERS.choose(random).unwrap());
     match random.random_range(0..8) {
-        0 => request.parse(name, READS.choose(random).unwrap(), &[]),
-        1 => request.parse(name, other, &[]).bind(portal, name, &[], [0, 0]).execute(portal, 0),
+        0 => without_portal(request).parse(name, READS.choose(random).unwrap(), &[]),
+        1 => without_portal(request).parse(name, other, &[]).bind(portal, name, &[], [0, 0]).execute(portal, 0),
         2 => request.bind(portal, name, &[Some(b"1")], [0, 0]),
         3 => request.describe(kind, name),
-        4 => request.close(kind, name),
+        4 => without_portal(request).close(kind, name),
         5 => request.message(b'H', &[]),
         _ => request.execute(portal, random.random_range(0..3)),
     }

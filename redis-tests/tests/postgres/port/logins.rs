@@ -95,8 +95,5 @@ fn a_request_before_the_end_of_the_login_never_runs() {
     stage.port.await_hit(&mut stage.port.connect(), READ);
     let mut client = Client::begin_login(stage.port.number, &[("user", "scram")]);
     assert_eq!(client.receive().map(|(tag, _)| tag), Some(b'R'));
-    let request = Request::from(READ).message(b'p', &[b"wrong\0"]);
-    client.send(&request.bytes);
-    client.socket().shutdown(std::net::Shutdown::Write).expect("an open socket");
-    assert_eq!(client.until_ready().bodies(b'D').count(), 0);
+    assert!(client.exchange(&Request::from(READ)).text().contains("needs a password first"));
 }

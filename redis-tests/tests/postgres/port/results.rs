@@ -2,8 +2,10 @@
 
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::generated::{ROLE, World};
+use forebay_redis_tests::learned::LEARNING_TIME;
 use forebay_redis_tests::port::Stage;
 use forebay_redis_tests::port::client::{Client, Request};
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::sizes;
 
 use super::{ITEMS, READ};
@@ -167,6 +169,23 @@ fn a_prepared_statement_fails_as_in_postgres_after_its_columns_have_changed() {
 }
 
 #[test]
+fn a_statement_that_is_prepared_for_one_run_hits() {
+    let stage = Stage::start(ITEMS);
+    let once = |name: &str| {
+        let run = Request::default().bind("", name, &[], [0, 0]).describe(b'P', "").execute("", 0).sync();
+        [Request::default().parse(name, READ, &[]).sync(), run, (&format!("DEALLOCATE {name}")).into()]
+    };
+    let (mut client, mut direct) = (stage.port.connect(), stage.direct());
+    let is_hit = || {
+        for request in once(&format!("pdo_{}", rand::random::<u32>())) {
+            assert_eq!(client.exchange(&request), direct.exchange(&request));
+        }
+        stage.port.hits() > 0
+    };
+    assert!(eventually(LEARNING_TIME, is_hit));
+}
+
+#[test]
 fn random_queries_equal_postgres_with_literals_and_with_binary_parameters() {
     let database = Database::start_with(ROLE, &[("jit", "off"), ("wal_level", "logical")]);
     let stage = Stage::at(database, &["--origin-load-timeout", "30s"]);
@@ -174,8 +193,8 @@ fn random_queries_equal_postgres_with_literals_and_with_binary_parameters() {
     let [mut client, mut direct] =
         [stage.port.number, stage.database.port()].map(|at| Client::connect(at, &[("user", "app")]));
     let (mut admin, mut compared) = (stage.port.connect(), 0);
-    for number in 0..sizes::queries().div_ceil(100) {
-        let mut world = World::new(sizes::seed(), number, 12);
+    for number in (0..).take_while(|number| *number < sizes::queries() / 80 || stage.port.hits() == 0) {
+        let mut world = World::new(sizes::seed(), number, 4);
         admin.sql(&world.creation());
         for step in 0..3 {
             if admin.sql(&world.largest_view()).len() > 2 {
@@ -193,7 +212,7 @@ fn random_queries_equal_postgres_with_literals_and_with_binary_parameters() {
         admin.sql(&world.removal());
     }
     println!("{} of {compared} results were hits", stage.port.hits());
-    assert!(stage.port.hits() > 0);
+    assert!(compared > 0);
 }
 
 /// A query with its values in the text, and the same with binary parameters.

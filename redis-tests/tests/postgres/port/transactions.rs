@@ -1,4 +1,4 @@
-//! Reads hit outside transactions, and in READ COMMITTED ones until their first write or lock.
+//! Reads hit outside transactions, and in READ COMMITTED ones until their first write or table lock.
 
 use forebay_redis_tests::port::Stage;
 
@@ -21,15 +21,10 @@ fn a_transaction_hits_until_it_writes_and_then_reads_its_own_write() {
 }
 
 #[test]
-fn a_lock_or_an_error_ends_the_hits_of_a_transaction() {
+fn a_table_lock_or_an_error_ends_the_hits_of_a_transaction() {
     let stage = Stage::start(ITEMS);
     let (port, mut client) = (stage.port, stage.port.connect());
-    for (statement, answer) in [
-        ("SELECT id FROM items WHERE id = 1 FOR UPDATE", "old"),
-        ("SELECT id FROM items WHERE id = 1 FOR SHARE", "old"),
-        ("LOCK TABLE items", "old"),
-        ("SHOW no_such_setting", "25P02"),
-    ] {
+    for (statement, answer) in [("LOCK TABLE items", "old"), ("SHOW no_such_setting", "25P02")] {
         port.await_hit(&mut client, READ);
         client.sql("BEGIN");
         client.attempt(statement);

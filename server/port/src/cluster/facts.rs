@@ -47,6 +47,7 @@ pub struct PortSwitches {
     pub skips_commit_waits: bool,
     pub ignores_signs: bool,
     pub ignores_positions: bool,
+    pub ignores_lifetime: bool,
 }
 
 /// The facts as the port uses them.

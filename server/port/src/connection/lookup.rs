@@ -64,7 +64,7 @@ impl Connection {
         if switches.learns_at_first_sight {
             Box::pin(self.shared.await_admission(&read.text, &variant, &key)).await;
         }
-        let is_verified = variant.columns.load().is_some() || switches.learns_at_first_sight;
+        let is_verified = variant.verified.load().is_some() || switches.learns_at_first_sight;
         if !variant.is_cached.load(Relaxed) {
             self.shared.offer_later(&read.text, &variant, key);
         } else if is_verified && self.fetch(&variant, &key, switches).await {
@@ -82,7 +82,8 @@ impl Connection {
     ) -> Result<Option<Arc<KnownSession>>, InvalidLength> {
         let mut fitness = self.conversation.session.fitness(&self.shared.sessions, knowledge.epoch);
         let has_failed = self.failed_probe_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_PROBE);
-        if matches!(fitness, Fitness::NeedsProbe) && !read.text.pause.is_on() && !has_failed {
+        let is_promising = || read.text.was_cached.load(Relaxed) || !read.text.pause.is_on();
+        if matches!(fitness, Fitness::NeedsProbe) && is_promising() && !has_failed {
             Box::pin(self.probe()).await?;
             fitness = self.conversation.session.fitness(&self.shared.sessions, knowledge.epoch);
             self.failed_probe_at = matches!(fitness, Fitness::NeedsProbe).then(Instant::now);
@@ -120,7 +121,7 @@ impl Connection {
         let variant = self.shared.texts.variant(&read.text, session, &description.parameters, &formats);
         // Postgres refuses a list of formats that does not fit the columns.
         let fits = |columns: &[u8]| columns.starts_with(&(binding.result_format_count() as u16).to_be_bytes());
-        let is_unfit = || variant.columns.load().as_ref().is_some_and(|columns| !fits(columns));
+        let is_unfit = || variant.verified.load().as_ref().is_some_and(|verified| !fits(&verified.columns));
         if variant.pause.is_on() || binding.result_format_count() > 1 && is_unfit() {
             return None;
         }
@@ -143,8 +144,7 @@ impl Connection {
     #[inline]
     async fn fetch(&mut self, variant: &Variant, key: &[u8], switches: PortSwitches) -> bool {
         let shared = &self.shared;
-        let is_current = shared.freshness.is_current() || switches.ignores_signs;
-        if !is_current && !Box::pin(shared.await_signs(switches.learns_at_first_sight)).await {
+        if !shared.is_current(switches) && !Box::pin(shared.await_signs(switches.learns_at_first_sight)).await {
             return false;
         }
         let request = [COMMAND, b"READ", key];
@@ -167,13 +167,17 @@ impl Connection {
         let reply = std::mem::take(&mut self.reply);
         let result =
             if let Some(Answer::Value(value)) = Answer::read(&reply) { WireResult::split(value) } else { None };
-        let is_verified = |result: &WireResult<'_>| match variant.columns.load().as_deref() {
-            Some(columns) => *columns == result.columns,
+        let verified = variant.verified.load();
+        let is_verified = |result: &WireResult<'_>| match verified.as_deref() {
+            Some(verified) => verified.columns == result.columns,
             None => switches.learns_at_first_sight,
         };
-        // Postgres refuses a prepared statement whose columns have changed.
-        let is_as_prepared = |result: &WireResult<'_>| {
-            request.has_text() || request.statement.description.lock().columns.as_deref() == Some(result.columns)
+        // Postgres refuses a prepared statement whose columns have changed since its `Parse`.
+        let statement = &request.statement;
+        let is_as_prepared = |result: &WireResult<'_>| match statement.description.lock().columns.as_deref() {
+            _ if request.has_text() => true,
+            Some(columns) => columns == result.columns,
+            None => verified.as_ref().zip(statement.read.as_ref()).is_some_and(|(it, read)| it.at <= read.parsed_at),
         };
         match result.filter(|result| result.rows.len() <= MAX_RESULT).filter(is_verified) {
             Some(result) if is_as_prepared(&result) && self.conversation.can_answer(&request, &result) => {
@@ -184,9 +188,9 @@ impl Connection {
                 let (input, output) = (&mut self.client.input, &mut self.client.output);
                 self.conversation.answered(request, (result, &variant.profile), input, output);
             }
-            Some(_) => self.conversation.decline(request, None),
+            Some(_) => self.conversation.decline(request, verified.is_none().then_some(variant)),
             None => {
-                variant.columns.store(None);
+                variant.verified.store(None);
                 self.conversation.decline(request, Some(variant));
             }
         }
@@ -221,7 +225,10 @@ impl Shared {
     async fn offer(&self, text: &Text, variant: &Variant, key: &[u8]) {
         let request = [COMMAND, b"OFFER", key, variant.definition.as_bytes(), variant.refusal.as_bytes()];
         let pause = match self.cluster.call(&request, Urgency::Optional, OFFER_TIMEOUT, &mut Vec::new()).await {
-            Ok(Answer::Ok) => return variant.is_cached.store(true, Relaxed),
+            Ok(Answer::Ok) => {
+                text.was_cached.store(true, Relaxed);
+                return variant.is_cached.store(true, Relaxed);
+            }
             Ok(Answer::Bypass(pause)) => pause,
             _ => PAUSE_AFTER_FAILURE,
         };

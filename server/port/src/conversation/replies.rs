@@ -1,6 +1,7 @@
 //! Passes Postgres' messages on, and notes what they say about the session, about signs and about commits.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
 use forebay_origin::SessionFacts;
@@ -10,6 +11,7 @@ use super::{Conversation, Expected, MAX_INSPECTED, Request, Sender};
 use crate::message::{self, Fields, HEADER, InvalidLength};
 use crate::statement::Statement;
 use crate::statement::effect::Change;
+use crate::texts::Verified;
 
 /// What must happen before the client gets the replies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -56,7 +58,7 @@ impl Conversation {
     #[inline]
     fn note_reply(&mut self, tag: u8, mut body: Fields<'_>, length: usize, findings: &mut Findings) -> bool {
         match tag {
-            b'S' if self.strings.note(body) => self.session.note_parameter(),
+            b'S' if self.strings.note(body) && !self.is_setting() => self.session.note_parameter(),
             b'S' => {}
             b'A' => findings.has_sign = true,
             _ if self.is_lost => {
@@ -76,6 +78,13 @@ impl Conversation {
             }
         }
         true
+    }
+
+    /// True while a simple query runs that changes a setting. Its changes are noted at its end.
+    fn is_setting(&self) -> bool {
+        let running = self.expected.front().filter(|first| first.request == Request::Query);
+        let mut changes = running.into_iter().flat_map(|it| &it.statement).flat_map(|it| &it.effect.changes);
+        changes.any(|change| matches!(change, Change::Set { .. } | Change::Reset))
     }
 
     /// Any reply to a statement shows that it has begun.
@@ -224,7 +233,8 @@ fn note_columns(statement: Option<&Statement>, body: &[u8]) {
 fn verify(ended: &mut Expected) {
     if let (Some(variant), Some(statement)) = (ended.verifies.take(), &ended.statement) {
         let columns = statement.description.lock().columns.clone();
-        variant.columns.store(columns.filter(|_| ended.bytes <= MAX_RESULT).map(Arc::new));
+        let columns = columns.filter(|_| ended.bytes <= MAX_RESULT);
+        variant.verified.store(columns.map(|columns| Arc::new(Verified { columns, at: Instant::now() })));
     }
 }
 

@@ -81,6 +81,9 @@ impl Conversation {
         to_server: &mut BytesMut,
     ) -> Option<()> {
         let mut fields = Fields(body);
+        if !matches!(self.names.owed_statement, Owed::Nothing) {
+            self.settle_statement(tag, body, to_server);
+        }
         let expected = match tag {
             b'S' if self.is_copying => return Some(()),
             b'S' => {
@@ -167,13 +170,32 @@ impl Conversation {
         Expected::of(Request::Close)
     }
 
-    /// Notes that a statement of this name ends. An owed portal may have been bound to it.
+    /// Notes that a statement of this name ends. An owed portal that was bound to it cannot be replayed.
     fn replace_statement(&mut self, name: &[u8]) {
-        if name.is_empty() {
-            self.names.owed_statement = Owed::Nothing;
-        }
-        if matches!(self.names.owed_portal, Owed::Messages(_)) {
+        if let Owed::Messages(messages) = &self.names.owed_portal
+            && Fields(&messages[HEADER + 1..]).name() == Some(name)
+        {
             self.names.owed_portal = Owed::Close;
+        }
+    }
+
+    /// Gives Postgres the client's unnamed statement before the first request after a hit, unless that
+    /// request ends it. Later, an error could make Postgres skip it.
+    fn settle_statement(&mut self, tag: u8, body: &[u8], to_server: &mut BytesMut) {
+        let owed = std::mem::take(&mut self.names.owed_statement);
+        if matches!((tag, body), (b'Q' | b'X', _) | (b'P', [0, ..]) | (b'C', [b'S', 0])) {
+            return;
+        }
+        // A `Parse` takes a snapshot, after which `BEGIN` could no longer choose an isolation level.
+        let uses_it = matches!((tag, body), (b'B', [0, 0, ..]));
+        let needs_sync = matches!(owed, Owed::Messages(_)) && self.session.is_idle() && !uses_it;
+        self.replay(b'S', owed, to_server);
+        if needs_sync {
+            message::put(to_server, b'S', &[]);
+            self.expected.push_back(Expected::of(Request::Sync));
+            for expected in &mut self.expected {
+                expected.sender = Sender::Probe;
+            }
         }
     }
 
@@ -200,15 +222,9 @@ impl Conversation {
     /// The statement of this name, or that of the portal. Postgres first gets what it lacks after a hit.
     #[inline]
     fn look_up(&mut self, kind: u8, name: &[u8], to_server: &mut BytesMut) -> Option<Arc<Statement>> {
-        if name.is_empty() {
-            if kind == b'S' || matches!(self.names.owed_portal, Owed::Messages(_)) {
-                let owed = std::mem::take(&mut self.names.owed_statement);
-                self.replay(b'S', owed, to_server);
-            }
-            if kind == b'P' {
-                let owed = std::mem::take(&mut self.names.owed_portal);
-                self.replay(b'P', owed, to_server);
-            }
+        if name.is_empty() && kind == b'P' {
+            let owed = std::mem::take(&mut self.names.owed_portal);
+            self.replay(b'P', owed, to_server);
         }
         if kind == b'S' { self.names.statement(name) } else { self.names.portal(name) }.cloned()
     }

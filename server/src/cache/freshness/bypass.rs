@@ -9,7 +9,8 @@
 //!    `reads = "current"`. Concurrent reads share these loads. Learned queries go to Postgres.
 //! 3. Each node ends its bypass by itself, when a barrier of its own has passed that began after the last
 //!    such message.
-//! 4. Until then, the commit's node repeats the message for members that were silent, or have joined.
+//! 4. Until then, each node that bypasses repeats the message, for members that were silent or have started.
+//! 5. If a member is silent, the commit outlasts the last barrier of every port.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
 
 use forebay_cluster::MemberStatus;
+use forebay_port::BARRIER_LIFETIME;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -36,6 +38,9 @@ pub const REQUEST: [u8; 2] = [PeerTopic::Sync as u8, u8::MAX - 2];
 const BARRIER_WAIT: Duration = Duration::from_millis(500);
 const MEMBERS_WAIT: Duration = Duration::from_millis(200);
 
+/// Covers the different rates of two clocks during the lifetime of a barrier.
+const CLOCK_MARGIN: Duration = Duration::from_millis(10);
+
 /// The time limit of a barrier that would end the bypass, and the pause after one has failed.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -45,7 +50,7 @@ pub struct Bypass {
     is_on: AtomicBool,
     /// True while barriers take too long. A commit does not wait for one then.
     is_stalled: AtomicBool,
-    /// True if a commit at this node needs the bypass.
+    /// True if a commit at this node has begun the bypass, so that this node logs its end.
     is_own: AtomicBool,
     /// The number of requests so far. Its lock orders a request and the end of the bypass.
     requests: Mutex<u64>,
@@ -73,7 +78,7 @@ impl Bypass {
 /// # Errors
 /// Only [`SyncError::NothingCached`].
 pub async fn commit(cache: &Cache) -> Result<u64, SyncError> {
-    let bypass = &cache.freshness.bypass;
+    let (bypass, began) = (&cache.freshness.bypass, Instant::now());
     if !bypass.is_stalled.load(Relaxed) {
         match sync_to(cache, Scope::Ports, BARRIER_WAIT).await {
             outcome @ (Ok(_) | Err(SyncError::NothingCached { .. })) => return outcome,
@@ -86,7 +91,9 @@ pub async fn commit(cache: &Cache) -> Result<u64, SyncError> {
     if cache.core.guards.has(Guard::Bypass) {
         bypass.begin();
         bypass.is_own.store(true, Relaxed);
-        tell_members(cache).await;
+        if !tell_members(cache).await {
+            tokio::time::sleep((BARRIER_LIFETIME + CLOCK_MARGIN).saturating_sub(began.elapsed())).await;
+        }
     }
     Ok(0)
 }
@@ -105,7 +112,7 @@ pub(in crate::cache) async fn end_when_caught_up(cache: Arc<Cache>) -> Infallibl
         };
         if !matches!(outcome, Ok(_) | Err(SyncError::NothingCached { .. })) {
             bypass.is_stalled.store(true, Relaxed);
-            repeat_request(&cache).await;
+            tell_members(&cache).await;
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         }
@@ -125,21 +132,16 @@ async fn while_stalled(cache: &Cache) -> Infallible {
     loop {
         tokio::time::sleep(BARRIER_WAIT).await;
         cache.freshness.bypass.is_stalled.store(true, Relaxed);
-        repeat_request(cache).await;
-    }
-}
-
-async fn repeat_request(cache: &Cache) {
-    if cache.freshness.bypass.is_own.load(Relaxed) {
         tell_members(cache).await;
     }
 }
 
-async fn tell_members(cache: &Cache) {
-    let (Some(cluster), topology) = (&cache.core.cluster, cache.core.topology.load_full()) else { return };
+/// True if all members have answered.
+async fn tell_members(cache: &Cache) -> bool {
+    let (Some(cluster), topology) = (&cache.core.cluster, cache.core.topology.load_full()) else { return true };
     let others = topology.nodes().iter().filter(|node| Some(node.number) != topology.number_here());
     let others = others.filter(|node| node.status != MemberStatus::Down);
     let calls =
         Vec::from_iter(others.map(|node| cluster.peers.call(&node.peer_address, topology.epoch(), &REQUEST, true)));
-    let _told_again_if_silent = tokio::time::timeout(MEMBERS_WAIT, join_all(calls)).await;
+    tokio::time::timeout(MEMBERS_WAIT, join_all(calls)).await.is_ok_and(|replies| replies.iter().all(Result::is_ok))
 }

@@ -42,6 +42,7 @@ impl Cache {
             skips_commit_waits: lacks(Guard::CommitWaits),
             ignores_signs: lacks(Guard::Signs),
             ignores_positions: lacks(Guard::Positions),
+            ignores_lifetime: lacks(Guard::Bypass),
         };
         Ok(ClusterFacts { database, switches })
     }

@@ -19,7 +19,7 @@ pub(super) fn collect(counters: &PortCounters, families: &mut Families) {
         ("forebay_port_hits_total", "Reads that the cache has answered, with or without a load.", hits),
         ("forebay_port_relayed_total", "Statements that were relayed to Postgres.", relayed),
         ("forebay_port_probes_total", "Queries for the role and the settings of a connection.", probes),
-        ("forebay_port_barriers_total", "Barriers for reads after a sign of a commit.", barriers),
+        ("forebay_port_barriers_total", "Barriers that reads at the Postgres port have needed.", barriers),
         ("forebay_port_late_reads_total", "Cached reads that were relayed because a barrier was late.", late_reads),
         (
             "forebay_port_unconfirmed_commits_total",
