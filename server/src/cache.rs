@@ -1,9 +1,11 @@
 //! The cache in front of the database: which keys are loaded ([`groups`]), how changes arrive
 //! ([`feed`]), why no old value is served ([`freshness`]), and which queries are learned ([`queries`]).
+//! The feed steps aside for [`migrations`].
 
 pub mod feed;
 pub mod freshness;
 pub mod groups;
+pub mod migrations;
 pub mod origins;
 pub mod queries;
 
@@ -32,6 +34,7 @@ pub struct Cache {
     pub freshness: Freshness,
     pub warnings: Warnings,
     pub queries: queries::LearnedQueries,
+    migrations: migrations::Migrations,
 }
 
 /// An invalidation's view of the writes that are on their way to the database. Both methods are
@@ -68,6 +71,7 @@ impl Cache {
             freshness: Freshness::default(),
             warnings: Warnings::default(),
             queries: queries::LearnedQueries::default(),
+            migrations: migrations::Migrations::default(),
         }
     }
 
@@ -139,6 +143,7 @@ impl CacheDriver {
         tasks.keep("origin-settings", &self.cache, feed::server::watch_settings);
         tasks.keep("freshness-audit", &self.cache, freshness::audit::sample);
         tasks.keep("query-reports", &self.cache, queries::report::send);
+        tasks.keep("migration-leases", &self.cache, migrations::expire);
         feed::start(self, tasks)
     }
 }

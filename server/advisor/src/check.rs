@@ -1,6 +1,7 @@
 //! `forebay check`: connects to the databases to find the errors of a configuration.
 
 pub(crate) mod feed_origin;
+pub(crate) mod queries;
 
 use std::sync::Arc;
 

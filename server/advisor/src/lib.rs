@@ -16,6 +16,7 @@ mod warnings;
 mod workload;
 
 pub use check::feed_origin::identify;
+pub use check::queries::check_queries;
 pub use check::{CheckReport, check, check_groups, examine};
 pub use findings::GroupFindings;
 pub use tables::{

@@ -8,6 +8,7 @@ use forebay_origin::QueriesConfig;
 use forebay_origin::{KafkaConfig, Origin, OriginConfig, ReplicaIdentity};
 
 use super::change::Checkpoint;
+use crate::objects::aside::AsideTables;
 use crate::runtime::verifier::Endpoints;
 
 /// The configuration of a feed, and its limits.
@@ -49,6 +50,8 @@ pub struct FeedConfig {
     pub endpoints: Option<Endpoints>,
     /// True while the feed has no groups because an operator has paused it.
     pub is_paused: Arc<AtomicBool>,
+    /// The tables that the feed `wal` leaves to migrations.
+    pub aside: Arc<AsideTables>,
     /// False while the cluster can have nodes before version 0.12, which need the former objects in the database.
     pub is_upgraded: Arc<AtomicBool>,
     /// True if the feed may give its objects to a role that outlasts its login.
@@ -94,6 +97,7 @@ impl FeedConfig {
             queries: QueriesConfig::default(),
             endpoints: None,
             is_paused: Arc::default(),
+            aside: Arc::default(),
             is_upgraded: Arc::new(true.into()),
             may_transfer_ownership: Arc::new(true.into()),
             sends_marks: false,

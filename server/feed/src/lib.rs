@@ -25,13 +25,14 @@ pub use forebay_rows::gathered::{
     Affected, AffectedKeys, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_TRANSACTION,
 };
 pub use handle::{ChangeFeed, FeedView};
+pub use objects::aside::{AsideSession, AsideTables, Threatened};
 pub use objects::footprint::{FootprintError, Leftover};
 pub use runtime::barrier::{Barrier, BarrierError};
 pub use runtime::lookup::{Lookups, MAX_KEYS_OF_LOOKUP};
 pub use runtime::verifier::Endpoints;
 pub use runtime::visibility::{Seen, Visibility};
 pub use sources::wal::slot::ListedSlot;
-pub use status::{FeedCounts, FeedState, FeedStatus, PAUSED};
+pub use status::{ASIDE, FeedCounts, FeedState, FeedStatus, PAUSED};
 
 pub use objects::examine::{examine, try_feeds};
 pub use objects::inventory::{FeedObject, Inventory, RemovalError, list_feed_objects, remove_feed_objects};

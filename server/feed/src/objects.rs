@@ -1,5 +1,6 @@
 //! Creates, checks and removes the slots, publications, triggers and replica identities that feeds need.
 
+pub(super) mod aside;
 pub(super) mod ddl;
 pub(super) mod examine;
 pub(super) mod footprint;

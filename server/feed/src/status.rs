@@ -1,5 +1,6 @@
 //! The health and the counters of a feed.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,9 @@ use super::change::FeedPosition;
 
 /// The reason why a paused feed reports no changes.
 pub const PAUSED: &str = "it is paused until `forebay feed resume`";
+
+/// The reason why a feed reports no changes of the groups in [`FeedStatus::aside`].
+pub const ASIDE: &str = "it has stepped aside for a migration";
 
 /// The state of a feed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -55,6 +59,8 @@ pub struct FeedStatus {
     pub excluded: Vec<String>,
     /// Those of them whose own query, rules or tables are the reason.
     pub broken: Vec<String>,
+    /// The groups and learned queries whose tables the feed has left to a migration.
+    pub aside: BTreeSet<String>,
     /// The learned queries that the feed cannot follow, each with the reason. They are not in `excluded`.
     pub refused_queries: Vec<(String, String)>,
     /// The time that the feed has spent on deriving rules and looking up tables.
@@ -186,6 +192,9 @@ impl Health {
     pub(crate) fn exclusion(&self) -> Option<(Vec<String>, String)> {
         let status = self.status.lock();
         let first = status.excluded.first()?;
+        if status.aside.contains(first) {
+            return Some((status.excluded.clone(), ASIDE.to_owned()));
+        }
         // Otherwise the group's entries are only advice.
         let place = if status.broken.contains(first) { format!("group \"{first}\".") } else { "feed".to_owned() };
         let diagnostic = status

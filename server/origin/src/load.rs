@@ -214,6 +214,12 @@ impl LoadError {
         }
     }
 
+    /// True if the query cannot be the cause. After a timeout, it can.
+    pub(crate) fn is_outage(&self) -> bool {
+        use LoadError::{Closed, Down, Replaced, ReplicaTimeout, TooManyWaiting};
+        matches!(self, Down { .. } | ReplicaTimeout { .. } | TooManyWaiting { .. } | Replaced | Closed)
+    }
+
     /// True if the load got no answer from the origin, for example because it is down or too many
     /// loads wait for it. False if the origin answered, even with an error. `stale_if_error`
     /// applies only to loads without an answer.

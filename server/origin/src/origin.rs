@@ -6,6 +6,7 @@ mod change_groups;
 mod parsed_config;
 mod primary;
 mod queries;
+pub(crate) mod query_feed;
 
 pub use audit_connection::AuditConnection;
 pub use cache_only::CacheOnlyGroup;
@@ -71,8 +72,10 @@ pub struct Origin {
     is_upgraded: Arc<AtomicBool>,
     /// See [`Origin::allow_ownership_transfer`].
     may_transfer_ownership: Arc<AtomicBool>,
-    /// See [`Origin::set_feeds_paused`].
+    /// See [`Origin::feeds_paused`].
     are_feeds_paused: Arc<AtomicBool>,
+    /// See [`Origin::set_database_left`].
+    is_database_left: AtomicBool,
     /// The URL of the feeds. Without `--feed-origin`, it is that of the loads.
     feed_endpoint: Arc<Endpoint>,
     waiting: Arc<WaitingLoads>,
@@ -128,6 +131,7 @@ impl Origin {
             let origin = Origin {
                 query_targets,
                 are_feeds_paused: Arc::default(),
+                is_database_left: AtomicBool::new(false),
                 feed_endpoint,
                 groups: ArcSwap::default(),
                 current_groups: watch::Sender::default(),

@@ -154,6 +154,14 @@ impl SessionError {
         SessionError::Unfit { problem: problem.into(), hint: hint.into() }
     }
 
+    /// True if a lock can be the cause: a time limit has ended the statement, or a deadlock has.
+    pub fn is_of_lock(&self) -> bool {
+        match self {
+            SessionError::Statement { code, .. } => code == "55P03" || code == "40P01",
+            other => matches!(other, SessionError::TooSlow),
+        }
+    }
+
     /// The error of a plan that was made for another schema. Postgres reports a changed result of a
     /// prepared statement with the same code.
     pub(crate) fn outdated() -> Self {

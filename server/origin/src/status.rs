@@ -83,6 +83,8 @@ pub struct GroupStatus {
     pub batch_sizes: [u64; BATCH_SIZE_BOUNDS.len()],
     /// Loads that ended in an error.
     pub errors: u64,
+    /// Those of them that an outage has caused, and not the group's query.
+    pub outage_errors: u64,
     /// Clients' writes that changed only the cache, and so hid a row.
     pub hiding_writes: u64,
     pub last_hiding_write: Option<Instant>,

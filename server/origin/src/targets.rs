@@ -32,6 +32,9 @@ use target::{Limits, State, close_all, within};
 /// The time between two searches for idle connections to close.
 const REAP_EVERY: Duration = Duration::from_secs(10);
 
+/// The same while connections are [brief](Targets::set_brief).
+const REAP_BRIEF_EVERY: Duration = Duration::from_millis(250);
+
 /// All databases of an origin, the primary first.
 #[derive(Debug)]
 pub struct Targets {
@@ -102,6 +105,14 @@ impl Targets {
     /// The primary's endpoint.
     pub(crate) fn primary(&self) -> &Arc<Endpoint> {
         &self.all[0].primary
+    }
+
+    /// While this is set, each connection is closed after a few seconds.
+    pub(crate) fn set_brief(&self, are_brief: bool) {
+        for target in &self.all {
+            target.state.lock().are_brief = are_brief;
+            target.opened.notify_one();
+        }
     }
 
     /// Counts loads that failed because no database could be queried.
@@ -247,7 +258,8 @@ impl Targets {
         loop {
             let opened = target.opened.notified();
             let due = target.state.lock().breaker.probe_due();
-            let wake = due.unwrap_or_else(|| Instant::now() + REAP_EVERY);
+            let interval = if target.state.lock().are_brief { REAP_BRIEF_EVERY } else { REAP_EVERY };
+            let wake = due.unwrap_or_else(|| Instant::now() + interval);
             tokio::select! {
                 () = tokio::time::sleep_until(wake.into()) => {}
                 () = opened => continue,

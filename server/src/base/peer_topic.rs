@@ -14,6 +14,7 @@ pub enum PeerTopic {
     Audit = 0x87,
     Processes = 0x88,
     Queries = 0x89,
+    Migrations = 0x8a,
 }
 
 impl PeerTopic {
@@ -22,7 +23,7 @@ impl PeerTopic {
     pub fn of(request: &[u8]) -> Option<PeerTopic> {
         use PeerTopic::*;
         let first = *request.first().filter(|byte| **byte >= Revocation as u8)?;
-        [Revocation, Tracking, Meter, Sync, PubSub, Console, Reads, Audit, Processes, Queries]
+        [Revocation, Tracking, Meter, Sync, PubSub, Console, Reads, Audit, Processes, Queries, Migrations]
             .into_iter()
             .find(|topic| *topic as u8 == first)
     }

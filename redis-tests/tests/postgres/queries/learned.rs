@@ -4,6 +4,8 @@ mod guards;
 mod limits;
 mod profiles;
 mod safety;
+mod outages;
+mod roles;
 
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use forebay_origin::{Derived, DerivedGroups, Diagnostic, is_learned_name};
+use forebay_origin::{Derived, DerivedGroups, Diagnostic, GroupConfig, TableName, is_learned_name};
 
 use super::tables::CatalogSnapshot;
 
@@ -25,13 +25,30 @@ pub(crate) fn covered(catalog: &CatalogSnapshot) -> DerivedGroups {
     covered.take_while(fits).map(|(name, derived)| (name.clone(), Arc::clone(derived))).collect()
 }
 
-/// The learned queries that the feed cannot follow, each with its first problem.
-pub(crate) fn refused(catalog: &CatalogSnapshot) -> Vec<(String, String)> {
-    let mut names = BTreeSet::new();
+/// Notes that the learned queries of these tables cannot be followed, for a lasting reason.
+pub(crate) fn refuse(catalog: &mut CatalogSnapshot, groups: &[GroupConfig], tables: &BTreeSet<TableName>, why: &str) {
+    for table in tables {
+        let names = catalog.tables.get(table).map(|table| &table.groups);
+        let users = groups.iter().filter(|it| it.is_learned() && names.is_some_and(|names| names.contains(&it.name)));
+        let problem = format!("the change feed cannot follow `{table}`: {why}");
+        catalog.diagnostics.extend(users.map(|group| group.diagnostic("invalidated_by", problem.clone(), "")));
+    }
+}
+
+/// The learned queries that the feed cannot follow, each with its first problem. `covered` is the result
+/// of [`covered`]. The `delayed` queries only wait for a lock or a connection.
+pub(crate) fn refused(
+    catalog: &CatalogSnapshot,
+    covered: &DerivedGroups,
+    delayed: &BTreeSet<&str>,
+) -> Vec<(String, String)> {
+    let mut names = BTreeSet::from_iter(delayed.iter().copied().map(Some));
+    let surplus = catalog.learned.keys().filter(|it| catalog.covered.contains_key(*it) && !covered.contains_key(*it));
     let diagnostics =
         catalog.diagnostics.iter().filter(|diagnostic| is_about_query(diagnostic) && names.insert(diagnostic.group()));
     diagnostics
         .map(|diagnostic| (diagnostic.group().unwrap_or_default().to_owned(), diagnostic.problem.clone()))
+        .chain(surplus.map(|name| (name.clone(), "there is no room for its rules".to_owned())))
         .collect()
 }
 

@@ -33,12 +33,19 @@ pub(crate) struct Steps {
     total: usize,
     done: usize,
     failed: usize,
+    /// The failures after which the steps hardly wait for locks.
+    full_waits: usize,
     logged: Instant,
 }
 
 impl Steps {
     pub(crate) fn new(activity: &'static str, total: usize) -> Steps {
-        Steps { activity, total, done: 0, failed: 0, logged: Instant::now() }
+        Steps { activity, total, done: 0, failed: 0, full_waits: FULL_WAITS, logged: Instant::now() }
+    }
+
+    /// If `is_impatient`, no step waits for a lock, because a migration may hold it for long.
+    pub(crate) fn impatient_if(self, is_impatient: bool) -> Steps {
+        Steps { full_waits: if is_impatient { 0 } else { self.full_waits }, ..self }
     }
 
     /// Runs statements that alter `table`. The inner error is the database's refusal. Only the last commit waits
@@ -49,11 +56,11 @@ impl Steps {
         table: Option<&TableName>,
         statements: &str,
     ) -> Result<Result<(), SessionError>, SessionError> {
-        let wait = if self.failed < FULL_WAITS { LOCK_WAIT } else { SHORT_LOCK_WAIT };
+        let wait = if self.failed < self.full_waits { LOCK_WAIT } else { SHORT_LOCK_WAIT };
         let flush = if self.done + self.failed + 1 == self.total { "local" } else { "off" };
         let [wait, vacuum_wait] = [wait, VACUUM_WAIT].map(|it| format!("SET LOCAL lock_timeout = {}", it.as_millis()));
         let lock = |table| format!("{vacuum_wait}; LOCK TABLE ONLY {table} IN SHARE UPDATE EXCLUSIVE MODE");
-        let lock = table.filter(|_| self.failed < FULL_WAITS).map(lock).unwrap_or_default();
+        let lock = table.filter(|_| self.failed < self.full_waits).map(lock).unwrap_or_default();
         // Statements that are sent together are one transaction.
         let sql = format!("SET LOCAL synchronous_commit = {flush}; {lock}; {wait}; {statements}");
         let result = execute(connection, &sql).await.map(drop);

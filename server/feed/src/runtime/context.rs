@@ -19,7 +19,7 @@ use super::barrier::{BarrierRequests, Barriers};
 use super::lasting::lasting_diagnostic;
 use super::log_once::LogOnce;
 use super::verifier::ServerVerifier;
-use crate::catalog::derived::Deriver;
+use crate::catalog::derived::{Deriver, is_passing};
 use crate::catalog::learned;
 use crate::catalog::tables::{CachedCatalog, CatalogSnapshot, Scope, is_of_former_table};
 use crate::change::{FeedEvent, FeedPosition};
@@ -65,6 +65,7 @@ fn briefly(diagnostic: &Diagnostic) -> String {
 pub(crate) struct FeedContext {
     pub(crate) config: FeedConfig,
     pub(crate) groups: GroupsWatch,
+    pub(crate) aside_changes: watch::Receiver<()>,
     pub(crate) queue: Queue,
     pub(crate) confirmed: watch::Receiver<FeedPosition>,
     pub(crate) barriers: BarrierRequests,
@@ -174,6 +175,7 @@ impl FeedContext {
             ownership: Ownership::default(),
             verifier: Arc::clone(&verifier),
             derived: deriving,
+            aside_changes: config.aside.watch(),
             queue: Queue::new(events, config.max_bytes),
             config,
             groups,
@@ -346,6 +348,7 @@ impl FeedContext {
             self.health.update(|status| {
                 (status.state, status.last_error) = (state, reason.to_owned());
                 (status.diagnostics, status.excluded, status.broken, status.refused_queries) = Default::default();
+                status.aside.clear();
             });
             self.groups.changed().await.map_err(|_| End::Closed)?;
         }
@@ -447,7 +450,10 @@ impl FeedContext {
         if self.following_since.is_some() || self.learned.is_empty() {
             self.announce_learned();
         }
-        self.health.update(|status| status.refused_queries = learned::refused(catalog));
+        let is_delayed = |group: &&GroupConfig| self.deriver.failure(group).is_some_and(is_passing);
+        let delayed = groups.iter().filter(is_delayed).map(|group| &*group.name).collect();
+        let refused = learned::refused(catalog, &self.learned, &delayed);
+        self.health.update(|status| status.refused_queries = refused);
         let own = groups.iter().filter(|group| group.change_feed() == Some(feed) && !group.is_learned());
         let excluded = own.filter(|group| !catalog.covered.contains_key(&group.name));
         let faulty = BTreeSet::from_iter(catalog.diagnostics.iter().filter_map(Diagnostic::group));

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use sqlx::{AssertSqlSafe, Executor, Row};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::address::Address;
+use super::lasting::is_passing;
 use super::log_once::LogOnce;
 
 /// The most keys that one query may find. Beyond them, loading the group again costs less.
@@ -63,6 +64,8 @@ struct Lane {
     waiting: Mutex<VecDeque<Question>>,
     /// The caller that holds this lock runs the next query.
     last: tokio::sync::Mutex<Option<LastQuery>>,
+    /// See [`Lookups::was_hindered`].
+    was_hindered: AtomicBool,
 }
 
 struct LastQuery {
@@ -119,6 +122,16 @@ impl Lookups {
         .boxed()
     }
 
+    /// True if the last query of this lookup has failed because of an outage or a lock.
+    pub fn was_hindered(&self, lookup: &Lookup) -> bool {
+        self.lane(lookup).was_hindered.load(Relaxed)
+    }
+
+    /// Closes the connections that no query uses.
+    pub fn close_idle(&self) {
+        self.idle.lock().clear();
+    }
+
     fn lane(&self, lookup: &Lookup) -> Arc<Lane> {
         let mut lanes = self.lanes.lock();
         if lanes.len() >= MAX_LANES {
@@ -147,6 +160,8 @@ impl Lookups {
         let asked =
             tokio::time::timeout(TIME_LIMIT, self.ask(&first.lookup.sql, &mut matches)).await.unwrap_or_else(late);
         *last = Some(LastQuery { began, was_too_slow: matches!(asked, Err(SessionError::TooSlow)) });
+        let is_hindrance = |error: &SessionError| matches!(error, SessionError::Unreachable(_)) || is_passing(error);
+        lane.was_hindered.store(asked.as_ref().is_err_and(is_hindrance), Relaxed);
         for Question { lookup, rows, answer } in batch {
             match &asked {
                 Ok(()) => {

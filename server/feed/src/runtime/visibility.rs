@@ -88,6 +88,13 @@ impl Visibility {
         *self.latest.lock() = LatestSnapshot { snapshot: None, asked_at: Instant::now() };
     }
 
+    /// Closes the connection, unless a check uses it.
+    pub fn close_idle(&self) {
+        if let Ok(mut asker) = self.asker.try_lock() {
+            asker.connection = None;
+        }
+    }
+
     /// Waits briefly until new snapshots see the transaction.
     pub fn wait_briefly(&self, xid: Xid) -> BoxFuture<'_, Seen> {
         async move {

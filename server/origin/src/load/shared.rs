@@ -235,6 +235,7 @@ impl GroupLoad {
     /// Counts an error that a caller gets.
     pub(crate) fn note_error(&self, error: &LoadError) {
         self.counters.errors.fetch_add(1, Ordering::Relaxed);
+        self.counters.outage_errors.fetch_add(u64::from(error.is_outage()), Ordering::Relaxed);
         self.errors.remember(error);
     }
 
@@ -275,6 +276,7 @@ impl GroupLoad {
             keys: count(&counters.keys),
             batch_sizes: std::array::from_fn(|size| count(&counters.batch_sizes[size])),
             errors: count(&counters.errors),
+            outage_errors: count(&counters.outage_errors),
             hiding_writes: count(&counters.hiding_writes),
             last_hiding_write: *counters.last_hiding_write.lock(),
             refused_hiding_writes: count(&counters.refused_hiding_writes),
@@ -309,6 +311,7 @@ pub(crate) struct Counters {
     keys: AtomicU64,
     batch_sizes: [AtomicU64; BATCH_SIZE_BOUNDS.len()],
     errors: AtomicU64,
+    outage_errors: AtomicU64,
     pub(crate) hiding_writes: AtomicU64,
     pub(crate) last_hiding_write: Mutex<Option<Instant>>,
     pub(crate) refused_hiding_writes: AtomicU64,

@@ -37,6 +37,7 @@ pub(super) struct Batchers {
     unfollowed: Unfollowed,
     /// For each feed, the agreed rules of its groups.
     derived: [DerivedGroups; 3],
+    is_paused_by_operator: bool,
     pub(super) is_closed: bool,
 }
 
@@ -105,9 +106,9 @@ impl Origin {
     /// While the feeds `wal` and `notify` are paused, they get no groups. So they remove their
     /// objects from the database.
     pub async fn set_feeds_paused(&self, are_paused: bool) {
-        let _batchers = self.batchers.lock().await;
-        if self.are_feeds_paused.swap(are_paused, Relaxed) != are_paused {
-            self.send_groups_to_feeds();
+        let mut batchers = self.batchers.lock().await;
+        if std::mem::replace(&mut batchers.is_paused_by_operator, are_paused) != are_paused {
+            self.apply_pause(&batchers);
             if are_paused {
                 let ttl = length(self.config.feed_down_ttl);
                 tracing::warn!(
@@ -119,9 +120,36 @@ impl Origin {
         }
     }
 
-    /// The flag of [`Origin::set_feeds_paused`].
+    /// Pauses the feeds for a statement such as `DROP DATABASE`. Their objects stay in the database.
+    pub async fn set_database_left(&self, is_left: bool) {
+        if self.is_database_left.swap(is_left, Relaxed) != is_left {
+            self.apply_pause(&*self.batchers.lock().await);
+        }
+    }
+
+    /// The flag of [`Origin::set_database_left`].
+    pub fn is_database_left(&self) -> bool {
+        self.is_database_left.load(Relaxed)
+    }
+
+    /// True while the feeds are paused for either reason. No session may stay open for long then,
+    /// because it would block `DROP DATABASE`.
     pub fn feeds_paused(&self) -> &Arc<AtomicBool> {
         &self.are_feeds_paused
+    }
+
+    /// Returns when [`Origin::feeds_paused`] is true.
+    pub async fn await_pause(&self) {
+        let _never_closed = self.watch_groups().wait_for(|_| self.are_feeds_paused.load(Relaxed)).await.is_ok();
+    }
+
+    fn apply_pause(&self, batchers: &Batchers) {
+        let are_paused = batchers.is_paused_by_operator || self.is_database_left();
+        self.are_feeds_paused.store(are_paused, Relaxed);
+        for targets in [&self.targets, self.targets_of_queries()] {
+            targets.set_brief(are_paused);
+        }
+        self.send_groups_to_feeds();
     }
 
     fn send_groups_to_feeds(&self) {

@@ -10,19 +10,12 @@ use super::Origin;
 use super::parsed_config::group_load;
 use crate::config::{OriginConfig, QUERIES_ORIGIN};
 use crate::endpoint::Endpoint;
-use crate::group::{Feed, GroupConfig};
+use crate::group::GroupConfig;
 use crate::learned::effect::{HAZARDS, HAZARDS_VERSION, Hazards};
 use crate::learned::session::{IDENTITY, SCHEMAS};
-use crate::postgres::Catalog;
 use crate::session::{Connector, OriginSession, SessionError};
 use crate::targets::{AllowedTargets, Targets};
 use crate::{Diagnostic, Rules};
-
-/// True if the role may read the write-ahead log, and publish tables.
-const MAY_READ_LOG: &str = "
-    SELECT to_json(current_setting('wal_level') = 'logical' AND has_database_privilege(current_database(), 'CREATE')
-        AND (rolsuper OR rolreplication OR coalesce(pg_has_role(to_regrole('rds_replication'), 'USAGE'), false)))
-    FROM pg_catalog.pg_roles WHERE rolname = current_user";
 
 /// The columns of [`DatabaseFacts::defaults`] and [`DatabaseFacts::reloaded_at`].
 const DEFAULTS: &str = "(SELECT concat(count(*), ' ', sum(xmin::text::int8)) FROM pg_db_role_setting), \
@@ -105,23 +98,6 @@ impl Origin {
             let unreadable = |diagnostics: Vec<Diagnostic>| SessionError::unfit(&diagnostics[0].problem, "");
             let load = group_load(group, None, &self.memory).map_err(unreadable)?;
             self.ask(self.targets_of_queries(), async |session| load.parse(session).await).await
-        }
-        .boxed()
-    }
-
-    /// The best feed for learned queries that Postgres allows.
-    ///
-    /// # Errors
-    /// When the primary does not answer.
-    pub fn feed_for_queries(&self) -> BoxFuture<'_, Result<Feed, SessionError>> {
-        async move {
-            if self.config.tables_use_triggers {
-                return Ok(Feed::Notify);
-            }
-            let mut catalog = Catalog::connect(self.config.feed_url(), self.load_timeout()).await?;
-            let may_read_log = catalog.json(MAY_READ_LOG).await;
-            catalog.close().await;
-            Ok(if may_read_log? { Feed::Wal } else { Feed::Notify })
         }
         .boxed()
     }

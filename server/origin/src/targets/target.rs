@@ -35,6 +35,10 @@ const REPORT_REFUSALS_EVERY: Duration = Duration::from_secs(60);
 /// while this lasts, because the URL may name a standby on purpose.
 const READER_LIFETIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
+/// The longest life of a brief connection. `DROP DATABASE` waits 5 s for other sessions to end, and
+/// keeps new ones out meanwhile.
+const BRIEF_LIFETIME: Duration = Duration::from_secs(2);
+
 /// The time limit for closing one connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -51,7 +55,8 @@ pub struct Target {
     pub(super) primary: Arc<Endpoint>,
     pub(super) limits: Limits,
     pub(super) state: Mutex<State>,
-    /// Signals that the breaker has opened, so that the next probe is scheduled.
+    /// Signals that the breaker has opened or that connections are brief, so that the next probe or
+    /// search for old connections is scheduled.
     pub(super) opened: Notify,
     pub(super) outages: Failures,
     /// Each connection has a clone, from the start of its login. So the clones count them.
@@ -85,6 +90,8 @@ pub(super) struct State {
     waiting: VecDeque<oneshot::Sender<Connection>>,
     /// True if the origin is closed, and keeps no connection.
     is_closed: bool,
+    /// See [`super::Targets::set_brief`].
+    pub(super) are_brief: bool,
     pub(super) latency: Latency,
     pub(super) queries: u64,
     pub(super) failures: u64,
@@ -267,6 +274,7 @@ impl State {
             idle: Vec::new(),
             waiting: VecDeque::new(),
             is_closed: false,
+            are_brief: false,
             latency: Latency::default(),
             queries: 0,
             failures: 0,
@@ -306,6 +314,9 @@ impl State {
     }
 
     pub(super) fn can_keep(&self, connection: &Connection, limits: &Limits, now: Instant) -> bool {
+        if self.are_brief && now.duration_since(connection.opened_at) >= BRIEF_LIFETIME {
+            return false;
+        }
         let is_young = now.duration_since(connection.opened_at) < limits.max_lifetime;
         now.duration_since(connection.idle_since) < limits.idle_timeout
             && (is_young || self.was_refused_within(KEEP_AFTER_REFUSAL, now))

@@ -93,6 +93,7 @@ async fn check_configured(config: &Config) -> Findings {
     diagnostics.extend(checked.into_diagnostics());
     if let Some(origin) = config.origin.as_ref().filter(|_| diagnostics.is_empty()) {
         diagnostics.extend(forebay_feed::try_feeds(origin, &groups).await);
+        diagnostics.extend(forebay_advisor::check_queries(origin).await);
     }
     let (expired, expiring) = expiry_diagnostics(config);
     diagnostics.extend(expired);

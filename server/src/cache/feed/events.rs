@@ -240,6 +240,12 @@ impl EventHandler {
         .await;
     }
 
+    /// Closes the connections that wait for the next change.
+    pub(super) fn close_idle_connections(&self) {
+        self.visibility.iter().for_each(Visibility::close_idle);
+        self.lookups.iter().chain(&self.lookups_of_queries).for_each(Lookups::close_idle);
+    }
+
     /// Announces the feeds' server. Each batch does so if it has changed.
     pub(super) async fn announce_server(&self) {
         self.apply_with(&|_| {}).await;

@@ -79,6 +79,7 @@ impl Follower {
         loop {
             let mut config = forebay_feed::FeedConfig::of(origin, self.term, self.checkpoint());
             config.sends_marks = true;
+            config.aside = Arc::clone(&cache.migrations.tables);
             config.max_bytes = budget::QUEUE.up_to(config.max_bytes);
             match forebay_feed::follow(origin, feed, config) {
                 Ok(followed) => {

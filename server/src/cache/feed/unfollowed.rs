@@ -9,14 +9,15 @@
 //! [lapses](crate::cache::freshness::watermark) makes its groups unfollowed at once.
 //!
 //! If `FOREBAY.SYNC` meets a group that is unfollowed for an error of its own, the group is
-//! *suspended* until it is followed again. It caches nothing, so that SYNC holds for all groups.
+//! *suspended* until it is followed again. It caches nothing, so that SYNC holds for all groups. A group
+//! is also suspended while the feed has [stepped aside](crate::cache::migrations) for its tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use forebay_feed::{FeedState, FeedStatus};
+use forebay_feed::{ASIDE, FeedState, FeedStatus};
 use forebay_origin::{Feed, GroupConfig, Origin, Unfollowed};
 use tracing::{error, info};
 
@@ -72,6 +73,9 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
         if server::change(cache).is_some() {
             handler.announce_server().await;
         }
+        if origin.feeds_paused().load(Relaxed) {
+            handler.close_idle_connections();
+        }
         let (groups, mut unfollowed, mut panicked) = (origin.groups(), BTreeSet::new(), None);
         let wanted = &std::mem::take(&mut cache.groups.suspensions.lock().wanted) | &announced.suspended;
         let mut suspended = BTreeSet::new();
@@ -96,7 +100,8 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
                 || names.iter().any(|name| !announced.groups.contains(*name)) && observed.is_down(origin).await;
             let stays = |name: &String| observed.failing_since.is_some() && announced.groups.contains(name);
             let is_unfollowed = |name: &&String| is_down || stays(name) || status.excluded.contains(name);
-            suspended.extend(suspendable(cache, feed).into_iter().filter(|name| wanted.contains(name)));
+            let is_wanted = |name: &String| wanted.contains(name) || is_aside(origin, &status, name);
+            suspended.extend(suspendable(cache, feed).into_iter().filter(is_wanted));
             unfollowed.extend(names.into_iter().filter(is_unfollowed).cloned());
         }
         let unfollowed = Unfollowed { suspended: &suspended & &unfollowed, groups: unfollowed };
@@ -110,7 +115,7 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
                 let may_pass = groups
                     .iter()
                     .filter(|it| unfollowed.groups.contains(&it.name))
-                    .all(|it| is_excluded_table(cache, it));
+                    .all(|it| may_be_followed_soon(cache, it));
                 next_error = Instant::now() + if may_pass { ERROR_DELAY } else { Duration::ZERO };
             }
             // The end of a suspension voids the loads that have begun during it.
@@ -167,8 +172,14 @@ fn has_unfollowed_topics(origin: &Origin) -> bool {
         .any(|rules| rules.unfollowed_ttl.is_some() && rules.group.change_feed() == Some(Feed::Kafka))
 }
 
-fn is_excluded_table(cache: &Cache, group: &GroupConfig) -> bool {
-    group.is_of_table && group.change_feed().is_some_and(|feed| status_of(cache, feed).excluded.contains(&group.name))
+fn is_aside(origin: &Origin, status: &FeedStatus, group: &str) -> bool {
+    origin.is_database_left() || status.aside.contains(group)
+}
+
+/// True for a group that is aside, and for an excluded group of `--tables`.
+fn may_be_followed_soon(cache: &Cache, group: &GroupConfig) -> bool {
+    let status = group.change_feed().map(|feed| status_of(cache, feed)).unwrap_or_default();
+    status.aside.contains(&group.name) || group.is_of_table && status.excluded.contains(&group.name)
 }
 
 /// The status of a feed. A feed that cannot be opened counts as starting.
@@ -188,6 +199,9 @@ fn causes(cache: &Cache) -> String {
     let causes = causes.map(|(feed, status)| {
         if status.state == FeedState::Following && status.excluded.is_empty() {
             return format!("feed {}: it lags, because of a large transaction or a session that hangs", feed.as_str());
+        }
+        if status.state == FeedState::Following && status.excluded.iter().all(|name| status.aside.contains(name)) {
+            return format!("feed {}: {ASIDE}", feed.as_str());
         }
         let diagnostic = status.diagnostics.iter().find(|diagnostic| diagnostic.problem == status.last_error);
         let diagnostic = diagnostic.or(status.diagnostics.first().filter(|_| status.last_error.is_empty()));

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::convert::Infallible;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use crc::{CRC_64_XZ, Crc};
@@ -26,6 +27,9 @@ const HASH: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
 
 /// The interval of the feed leader's checks, and of further attempts to list the tables.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The same while the feeds are paused.
+const PAUSED_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pause after a check is at least this many times as long as the check. It reads the whole
 /// catalog, which takes a while with thousands of tables.
@@ -47,7 +51,17 @@ pub async fn watch(driver: &CacheDriver) -> Infallible {
     let (mut pause, mut checked_at, mut held) = (CHECK_INTERVAL, [None; 2], BTreeMap::new());
     let mut generation = origin.endpoint_of_loads().generation();
     loop {
-        tokio::time::sleep(pause).await;
+        let leave = async {
+            origin.await_pause().await;
+            watch.disconnect();
+            // Each check needs a login during a pause.
+            tokio::time::sleep(PAUSED_CHECK_INTERVAL).await;
+        };
+        tokio::select! {
+            biased;
+            () = leave => {}
+            () = tokio::time::sleep(pause), if !origin.feeds_paused().load(Relaxed) => {}
+        }
         super::held::log(cache, &mut held);
         if generation != origin.endpoint_of_loads().generation() {
             (generation, listed, checked_at) = (origin.endpoint_of_loads().generation(), None, [None; 2]);
@@ -65,6 +79,8 @@ pub async fn watch(driver: &CacheDriver) -> Infallible {
         pause = (began.elapsed() * PAUSE_PER_CHECK).clamp(CHECK_INTERVAL, 10 * CHECK_INTERVAL);
         if listed.as_ref() != Some(&(version.clone(), groups)) {
             listed = None;
+            // The listing's login waits for a `DROP DATABASE`, which would wait for this session.
+            watch.disconnect();
             let Some(served) = list_or_warn(driver, origin, None, &mut last_diagnostic).await else { continue };
             if !announce(cache).await {
                 continue;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::state::StateChange;
 use forebay_cluster::{Release, levels};
-use forebay_feed::{FeedState, FeedStatus};
-use forebay_origin::{Feed, LearnedQuery, MAX_GROUPS, Origin, Profile, QueryDigest, QueryText};
+use forebay_feed::{ASIDE, FeedState, FeedStatus};
+use forebay_origin::{Feed, LearnedQuery, MAX_GROUPS, Origin, Profile, QueryDigest, QueryText, Rules, SessionError, feed_for_queries};
 use tracing::{info, warn};
 
 use super::agreed::{self, Change};
@@ -33,8 +33,11 @@ const SHARE_OF_TIME: u32 = 10;
 /// The least time between two rounds, so that tables join the feed at a limited rate.
 const LEAST_PAUSE: Duration = Duration::from_millis(500);
 
-/// Queries are dropped if their feed has made no progress with them for this long.
+/// Further queries wait while the feed makes progress with the admitted ones, and for this long without
+/// any. The admitted ones stay, because an outage or a lock is not their fault.
 const FEED_TIMEOUT: Duration = Duration::from_secs(30);
+
+const LOCKED: &str = "Postgres has not parsed it in time, probably because a table is locked";
 
 struct Learner<'c> {
     cache: &'c Cache,
@@ -42,6 +45,7 @@ struct Learner<'c> {
     last_round: Round,
     /// The fewest queries that the feed has lacked lately, and since when. `None` while it has all.
     waiting: Option<(usize, Instant)>,
+    next_feed_choice: Instant,
 }
 
 #[derive(Clone, Copy)]
@@ -55,6 +59,13 @@ struct Round {
     next: Option<Instant>,
 }
 
+/// The reason why a query is not admitted.
+enum Rejection {
+    Outage(String),
+    Locked,
+    Unfit(String),
+}
+
 /// Runs as long as this node is the feed leader.
 pub(in crate::cache) async fn learn(cache: Arc<Cache>) -> Infallible {
     let Some(origin) = cache.origin.as_ref().filter(|_| cache.learns_queries()) else {
@@ -63,8 +74,10 @@ pub(in crate::cache) async fn learn(cache: Arc<Cache>) -> Infallible {
     *cache.queries.registry.lock() = Some(QueryRegistry::default());
     let now = Instant::now();
     let last_round = Round { began: now, took: Duration::ZERO, surveys_before: Duration::ZERO, next: Some(now) };
-    let (mut learner, mut ticks) =
-        (Learner { cache: &cache, origin, last_round, waiting: None }, beat::every(LEARN_INTERVAL));
+    let (mut learner, mut ticks) = (
+        Learner { cache: &cache, origin, last_round, waiting: None, next_feed_choice: now },
+        beat::every(LEARN_INTERVAL),
+    );
     loop {
         let obstacle = learner.step().await.err();
         if let Some(obstacle) =
@@ -99,8 +112,13 @@ impl Learner<'_> {
         if !leaving.is_empty() {
             return agree(self.cache, Change::Remove(leaving)).await;
         }
-        if self.waiting.is_some() || now < self.next_round() && !self.cache.queries.is_eager.load(Relaxed) {
+        let is_waiting = self.waiting.is_some_and(|(_, since)| now - since < FEED_TIMEOUT);
+        if is_waiting || now < self.next_round() && !self.cache.queries.is_eager.load(Relaxed) {
             return Ok(());
+        }
+        if self.waiting.is_some() && now >= self.next_feed_choice {
+            self.next_feed_choice = now + FEED_TIMEOUT;
+            self.leave_unusable_feed().await?;
         }
         let wanted = self.with_registry(|registry| {
             Vec::from_iter(
@@ -123,27 +141,36 @@ impl Learner<'_> {
         let is_followed = |rules| {
             self.cache.is_answered(rules) && status(rules.group.feed).is_some_and(|it| it.state == FeedState::Following)
         };
-        let lacking = Vec::from_iter(groups.learned().filter(|(_, rules)| !is_followed(rules)));
+        let is_aside = |rules: &Rules| status(rules.group.feed).is_some_and(|it| it.aside.contains(&rules.group.name));
+        let lacking = Vec::from_iter(groups.learned().filter(|(_, rules)| !is_followed(rules) && !is_aside(rules)));
         self.waiting = match self.waiting {
             _ if lacking.is_empty() => None,
             Some((fewest, since)) if fewest <= lacking.len() => Some((fewest, since)),
             _ => Some((lacking.len(), now)),
         };
-        let is_late = self.waiting.is_some_and(|(_, since)| now - since >= FEED_TIMEOUT);
         self.with_registry(|registry| {
             let state = |rules| if self.cache.is_answered(rules) { QueryState::Cached } else { QueryState::Admitted };
             registry.set_learned(groups.learned().map(|(digest, rules)| (digest, &*rules.group, state(rules))), now);
+            let feed = groups.learned().next().and_then(|(_, rules)| status(rules.group.feed));
+            registry.feed_problem = feed.and_then(problem_of).map(str::to_owned);
             for (digest, rules) in lacking {
-                let late = || {
-                    is_late.then(|| {
-                        format!("the change feed does not follow it: {}", problem_of(status(rules.group.feed)))
-                    })
-                };
-                if let Some(reason) = refused.get(&rules.group.name).cloned().or_else(late) {
-                    registry.refuse(digest, &reason, now);
+                if let Some(reason) = refused.get(&rules.group.name) {
+                    registry.refuse_unfollowed(digest, reason, now);
                 }
             }
         });
+    }
+
+    /// Drops all queries if the database allows another feed by now, so that they come back with that one.
+    async fn leave_unusable_feed(&self) -> Result<(), String> {
+        let best = feed_for_queries(self.origin.config()).await.map_err(|error| error.to_string())?;
+        let (groups, now) = (self.origin.groups(), Instant::now());
+        if groups.learned().all(|(_, rules)| rules.group.feed != Some(best) && !self.cache.is_answered(rules)) {
+            for (digest, _) in groups.learned() {
+                self.with_registry(|registry| registry.postpone(digest, "it moves to another change feed", now));
+            }
+        }
+        Ok(())
     }
 
     fn next_round(&mut self) -> Instant {
@@ -167,7 +194,9 @@ impl Learner<'_> {
             let query = LearnedQuery::new(sql, feed);
             match self.examine(digest, &query).await {
                 Ok(()) => admitted.push(query),
-                Err(reason) => self.with_registry(|registry| registry.refuse(digest, &reason, Instant::now())),
+                Err(Rejection::Outage(reason)) => return Err(reason),
+                Err(Rejection::Locked) => self.with_registry(|it| it.postpone(digest, LOCKED, Instant::now())),
+                Err(Rejection::Unfit(reason)) => self.with_registry(|it| it.refuse(digest, &reason, Instant::now())),
             }
         }
         self.last_round = Round { began, took: began.elapsed(), surveys_before, next: None };
@@ -178,20 +207,20 @@ impl Learner<'_> {
     async fn feed(&self) -> Result<Feed, String> {
         match self.origin.groups().learned().find_map(|(_, rules)| rules.group.feed) {
             Some(feed) => Ok(feed),
-            None => self.origin.feed_for_queries().await.map_err(|error| error.to_string()),
+            None => feed_for_queries(self.origin.config()).await.map_err(|error| error.to_string()),
         }
     }
 
     /// Checks the text again, because another process has reported it. Then Postgres parses it.
-    async fn examine(&self, digest: QueryDigest, query: &LearnedQuery) -> Result<(), String> {
-        let unknown = "a node has reported it in an unknown form";
-        let group = query.clone().into_group().ok_or(unknown)?;
-        let text = QueryText::parse(group.load.as_bytes(), b"").map_err(|error| error.to_string())?;
+    async fn examine(&self, digest: QueryDigest, query: &LearnedQuery) -> Result<(), Rejection> {
+        let unknown = || Rejection::Unfit("a node has reported it in an unknown form".to_owned());
+        let group = query.clone().into_group().ok_or_else(unknown)?;
+        let text = QueryText::parse(group.load.as_bytes(), b"").map_err(|error| Rejection::Unfit(error.to_string()))?;
         let is_valid = group.profile.as_ref().is_none_or(|profile| profile.is_valid()) && text.refusal.is_none();
         if !is_valid || text.sql != group.load || QueryDigest::of(&group.definition()) != digest {
-            return Err(unknown.to_owned());
+            return Err(unknown());
         }
-        self.origin.describe_query(&group).await.map_err(|error| format!("Postgres does not accept it: {error}"))
+        self.origin.describe_query(&group).await.map_err(Rejection::from)
     }
 
     fn with_registry<T>(&self, work: impl FnOnce(&mut QueryRegistry) -> T) -> T {
@@ -205,11 +234,20 @@ impl Drop for Learner<'_> {
     }
 }
 
-fn problem_of(status: Option<&FeedStatus>) -> &str {
-    let diagnostic =
-        status.and_then(|status| status.diagnostics.iter().find(|diagnostic| diagnostic.group().is_none()));
-    let error = status.map(|status| &*status.last_error).filter(|error| !error.is_empty());
-    diagnostic.map(|diagnostic| &*diagnostic.problem).or(error).unwrap_or("it has not caught up")
+impl From<SessionError> for Rejection {
+    fn from(error: SessionError) -> Rejection {
+        match error {
+            SessionError::Unreachable(reason) => Rejection::Outage(reason),
+            error if error.is_of_lock() => Rejection::Locked,
+            error => Rejection::Unfit(format!("Postgres does not accept it: {error}")),
+        }
+    }
+}
+
+fn problem_of(status: &FeedStatus) -> Option<&str> {
+    let diagnostic = status.diagnostics.iter().find(|diagnostic| diagnostic.group().is_none());
+    let error = Some(&*status.last_error).filter(|error| !error.is_empty());
+    error.or((!status.aside.is_empty()).then_some(ASIDE)).or(diagnostic.map(|diagnostic| &*diagnostic.problem))
 }
 
 /// A feed leader without `--queries` follows no learned query, so it removes them all.

@@ -32,6 +32,10 @@ const DISPLACEABLE_AFTER: Duration = Duration::from_secs(300);
 const FIRST_REFUSAL: Duration = Duration::from_secs(60);
 const LONGEST_REFUSAL: Duration = Duration::from_secs(3600);
 
+/// The time until a query gets another chance if a lock, a migration or an outage may be the cause of
+/// its failure. It never doubles.
+const SHORT_REFUSAL: Duration = Duration::from_secs(2);
+
 /// The estimated bytes of a query's group, plan and task, which count in addition to its text.
 const BYTES_BESIDE_TEXT: usize = 1024;
 
@@ -53,6 +57,8 @@ pub(super) struct Usage {
     pub(super) loads: u64,
     pub(super) load_us: u64,
     pub(super) errors: u64,
+    /// The errors that say nothing about the query.
+    pub(super) outage_errors: u64,
     pub(super) last_error: Option<String>,
 }
 
@@ -75,6 +81,8 @@ pub(super) struct QueryRegistry {
     entries: HashMap<QueryDigest, Entry>,
     /// The reason why no query can be admitted now.
     pub(super) obstacle: Option<String>,
+    /// The reason why the feed does not cover all admitted queries, if it is known.
+    pub(super) feed_problem: Option<String>,
 }
 
 struct Entry {
@@ -85,6 +93,12 @@ struct Entry {
     repeats: u64,
     refusal: Option<(String, Instant)>,
     refusals: u32,
+    /// True if the feed has covered it since its last admission.
+    was_cached: bool,
+    /// True from a refusal until the cluster has removed its group, even if that takes longer.
+    is_leaving: bool,
+    /// True after a failure that was excused, until reads hit again.
+    is_suspect: bool,
     used_at: Instant,
     total: Usage,
     window: Usage,
@@ -118,6 +132,10 @@ impl QueryRegistry {
         for (digest, group, state) in learned {
             let entry = self.entries.entry(digest).or_insert_with(|| Entry::new(group.definition().into_owned(), now));
             (entry.state, entry.repeats) = (state, 0);
+            entry.was_cached |= state == QueryState::Cached && !entry.is_leaving;
+        }
+        for entry in self.entries.values_mut() {
+            entry.is_leaving &= entry.state != QueryState::Unknown;
         }
     }
 
@@ -150,9 +168,15 @@ impl QueryRegistry {
         let Some(entry) = self.entries.get_mut(&digest) else { return };
         entry.used_at = now;
         entry.total.add(usage);
-        entry.window.add(usage);
-        if let Some(reason) = entry.judge_window() {
-            entry.refuse(reason, now);
+        if entry.is_out(now) {
+            return;
+        }
+        entry.is_suspect &= usage.hits() == 0 || usage.errors > 0;
+        if usage.outage_errors > 0 {
+            (entry.window, entry.poor_windows) = (Usage::default(), 0);
+        } else {
+            entry.window.add(usage);
+            entry.judge_window(now);
         }
     }
 
@@ -163,11 +187,26 @@ impl QueryRegistry {
         }
     }
 
+    /// Drops a query that the feed cannot follow. If it could before, a migration may be under way.
+    pub(super) fn refuse_unfollowed(&mut self, digest: QueryDigest, reason: &str, now: Instant) {
+        match self.entries.get_mut(&digest) {
+            Some(entry) if entry.was_cached => entry.fail(reason.to_owned(), now),
+            _ => self.refuse(digest, reason, now),
+        }
+    }
+
+    /// Drops a query, or keeps it out for a moment, for a reason that is not its fault.
+    pub(super) fn postpone(&mut self, digest: QueryDigest, reason: &str, now: Instant) {
+        if let Some(entry) = self.entries.get_mut(&digest).filter(|entry| !entry.is_out(now)) {
+            entry.keep_out(reason.to_owned(), now + SHORT_REFUSAL);
+        }
+    }
+
     /// The texts of the learned queries that must leave.
     pub(super) fn leaving(&self, room: RegistryLimits, now: Instant) -> impl Iterator<Item = String> {
         let is_full = self.wanted(now).next().is_some() && self.next(room, now).is_empty();
         let longest = if is_full { DISPLACEABLE_AFTER } else { UNUSED_FOR };
-        let must_leave = move |entry: &&Entry| entry.refusal_at(now).is_some() || now - entry.used_at >= longest;
+        let must_leave = move |entry: &&Entry| entry.is_out(now) || now - entry.used_at >= longest;
         self.learned().filter(must_leave).map(|entry| entry.sql.clone())
     }
 
@@ -194,7 +233,10 @@ impl QueryRegistry {
             None if self.next(room, now).is_empty() => "there is no room for further queries",
             None => "it waits for its turn to be learned",
         };
-        let mut listed = Vec::from_iter(self.entries.iter().map(|(digest, entry)| entry.listed(*digest, waits, now)));
+        let problem = self.feed_problem.as_ref().map(|problem| format!(": {problem}")).unwrap_or_default();
+        let lacks = format!("the change feed does not follow it yet{problem}");
+        let mut listed =
+            Vec::from_iter(self.entries.iter().map(|(digest, entry)| entry.listed(*digest, waits, &lacks, now)));
         listed.sort_by(|one, other| (other.saved_ms, other.hits, &one.sql).cmp(&(one.saved_ms, one.hits, &other.sql)));
         listed
     }
@@ -224,43 +266,80 @@ impl QueryRegistry {
 
 impl Entry {
     fn new(sql: String, now: Instant) -> Entry {
-        let (total, window) = Default::default();
+        let (total, window, was_cached, is_leaving, is_suspect) = Default::default();
         let state = QueryState::Unknown;
-        Entry { sql, state, repeats: 0, refusal: None, refusals: 0, used_at: now, total, window, poor_windows: 0 }
+        Entry {
+            sql,
+            state,
+            repeats: 0,
+            refusal: None,
+            refusals: 0,
+            was_cached,
+            is_leaving,
+            is_suspect,
+            used_at: now,
+            total,
+            window,
+            poor_windows: 0,
+        }
     }
 
     fn refusal_at(&self, now: Instant) -> Option<&(String, Instant)> {
         self.refusal.as_ref().filter(|(_, until)| *until > now)
     }
 
+    fn is_out(&self, now: Instant) -> bool {
+        self.is_leaving || self.refusal_at(now).is_some()
+    }
+
     fn refuse(&mut self, reason: String, now: Instant) {
-        if self.refusal_at(now).is_none() {
+        if !self.is_out(now) {
             let time = FIRST_REFUSAL.saturating_mul(2_u32.saturating_pow(self.refusals)).min(LONGEST_REFUSAL);
-            (self.refusal, self.refusals) = (Some((reason, now + time)), self.refusals + 1);
-            (self.repeats, self.window, self.poor_windows) = (0, Usage::default(), 0);
+            self.refusals += 1;
+            self.keep_out(reason, now + time);
         }
     }
 
-    /// The reason to drop the query, if its window shows one.
-    fn judge_window(&mut self) -> Option<String> {
+    /// A lock or a migration looks like a failure of the query, so the first one is excused. The next
+    /// admission waits for the lock, because Postgres parses the query.
+    fn fail(&mut self, reason: String, now: Instant) {
+        if self.is_suspect {
+            self.refuse(reason, now);
+        } else if !self.is_out(now) {
+            self.is_suspect = true;
+            self.keep_out(reason, now + SHORT_REFUSAL);
+        }
+    }
+
+    fn keep_out(&mut self, reason: String, until: Instant) {
+        (self.refusal, self.was_cached) = (Some((reason, until)), false);
+        self.is_leaving = self.state != QueryState::Unknown;
+        (self.repeats, self.window, self.poor_windows) = (0, Usage::default(), 0);
+    }
+
+    /// Drops the query if its window shows a reason.
+    fn judge_window(&mut self, now: Instant) {
         let Usage { reads, errors, ref last_error, .. } = self.window;
         if errors >= LEAST_ERRORS && 2 * errors > reads {
-            return Some(format!("its loads fail: {}", last_error.as_deref().unwrap_or_default()));
+            return self.fail(format!("its loads fail: {}", last_error.as_deref().unwrap_or_default()), now);
         }
         if reads >= READS_OF_WINDOW {
             let is_poor = std::mem::take(&mut self.window).hits() * READS_PER_HIT < reads;
             self.poor_windows = if is_poor { self.poor_windows + 1 } else { 0 };
         }
         let reason = "too few of its reads hit: its parameters do not repeat, or its rows change too often";
-        (self.poor_windows >= POOR_WINDOWS).then(|| reason.to_owned())
+        if self.poor_windows >= POOR_WINDOWS {
+            self.refuse(reason.to_owned(), now);
+        }
     }
 
-    /// `waits` is the reason why a wanted query is not admitted yet.
-    fn listed(&self, digest: QueryDigest, waits: &str, now: Instant) -> ListedQuery {
+    /// `waits` is the reason why a wanted query is not admitted yet, and `lacks` why the feed does not
+    /// cover an admitted one.
+    fn listed(&self, digest: QueryDigest, waits: &str, lacks: &str, now: Instant) -> ListedQuery {
         let reason = match (self.state, &self.refusal) {
             (_, Some((reason, until))) if *until > now => Some(&**reason),
             (QueryState::Cached, _) => None,
-            (QueryState::Admitted, _) => Some("the change feed does not follow it yet"),
+            (QueryState::Admitted, _) => Some(lacks),
             _ if self.repeats >= LEAST_REPEATS => Some(waits),
             (_, Some((reason, _))) => Some(&**reason),
             _ if self.repeats == 0 && self.total.reads == 0 => Some(NO_REPEATS),

@@ -108,13 +108,15 @@ fn new_usage(origin: &Origin, reported: &mut HashMap<String, Usage>) -> Vec<(Que
     let (groups, mut before) = (origin.groups(), std::mem::take(reported));
     let mut all = Vec::new();
     for (digest, rules) in groups.learned() {
-        let Some(GroupStatus { name, usage, errors, last_error, .. }) = groups.status_of(&rules.group.name) else {
+        let Some(GroupStatus { name, usage, errors, outage_errors, last_error, .. }) =
+            groups.status_of(&rules.group.name)
+        else {
             continue;
         };
         let (reads, misses, loads, load_us) = (usage.reads, usage.misses, usage.loads, usage.query_us);
         let (old, new) = (
             before.remove(&name).unwrap_or_default(),
-            Usage { reads, misses, loads, load_us, errors, last_error: None },
+            Usage { reads, misses, loads, load_us, errors, outage_errors, last_error: None },
         );
         if new != old {
             all.push((digest, Usage { last_error: last_error.map(|error| error.message), ..new.since(&old) }));
@@ -132,6 +134,7 @@ impl Usage {
             loads: self.loads - earlier.loads,
             load_us: self.load_us - earlier.load_us,
             errors: self.errors - earlier.errors,
+            outage_errors: self.outage_errors - earlier.outage_errors,
             last_error: None,
         }
     }

@@ -19,7 +19,7 @@ use crate::base::peer_topic::PeerTopic;
 use crate::cache::freshness::audit::verify;
 use crate::cache::freshness::bypass;
 use crate::cache::freshness::{meter, sync, watermark};
-use crate::cache::queries;
+use crate::cache::{migrations, queries};
 use crate::command::call::command::Command;
 use crate::command::session::{EntryPort, Session};
 use crate::core::reads;
@@ -110,7 +110,13 @@ impl PeerRequests {
         // Such a frontend may serve a client that the present users refuse. It asks again.
         let has_former_users = !is_member && epoch < node.users.changed_at();
         match topic {
-            PeerTopic::PubSub | PeerTopic::Console | PeerTopic::Processes | PeerTopic::Queries if has_former_users => {
+            PeerTopic::PubSub
+            | PeerTopic::Console
+            | PeerTopic::Processes
+            | PeerTopic::Queries
+            | PeerTopic::Migrations
+                if has_former_users =>
+            {
                 return answer.send(&[]);
             }
             // This answer must not wait for another thread.
@@ -133,6 +139,9 @@ impl PeerRequests {
                 PeerTopic::Console => answer.send(&inspect::answer_peer(node.clone(), request, may_administer).await),
                 PeerTopic::Queries => {
                     answer.send(&queries::report::answer(&node.cache, &request, is_member, may_administer))
+                }
+                PeerTopic::Migrations => {
+                    answer.send(&migrations::answer(&node.cache, &request, is_member, may_administer).await)
                 }
                 PeerTopic::Reads => answer.send(&reads::answer(node, &request)),
                 PeerTopic::Audit => answer.send(&verify::answer(&node.cache, &request, is_member).await),

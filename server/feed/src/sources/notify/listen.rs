@@ -10,6 +10,7 @@ use sqlx::postgres::PgConnection;
 use super::collector::Collector;
 use super::pump::Listening;
 use super::triggers::{self, Completed, Sources};
+use crate::catalog::learned;
 use crate::catalog::tables::{CatalogSnapshot, Scope};
 use crate::change::{Checkpoint, FeedEvent, Gap};
 use crate::objects::usage::Usage;
@@ -99,6 +100,9 @@ impl Listener {
         self.checkpoint.uncover(|group| missed.contains(group) || silent.contains(group));
         catalog.covered.retain(|group, _| !silent.contains(group));
         catalog.is_unfinished |= is_unfinished;
+        if let Some(diagnostic) = diagnostics.first().filter(|_| !is_unfinished) {
+            learned::refuse(&mut catalog, groups, &lacking, &diagnostic.problem);
+        }
         catalog.add_stamps(|table, _| stamps.get(table).map(i64::to_string).unwrap_or_default());
         self.context.note_coverage(groups, Feed::Notify, &catalog);
         self.context.report_diagnostics(catalog.all_diagnostics().into_iter().chain(diagnostics.clone()).collect());

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use forebay_origin::internals::{SessionError, session_error};
-use forebay_origin::{Diagnostic, Feed, GroupConfig};
+use forebay_origin::{Diagnostic, Feed, GroupConfig, TableName};
 use sqlx::postgres::PgConnection;
 
 use super::follow::Follower;
 use super::publication::{Publication, Refusal};
 use super::server::server_diagnostic;
 use super::slot::{Slot, terminate};
+use crate::catalog::learned;
 use crate::catalog::tables::{CatalogSnapshot, Scope};
+use crate::objects::aside::are_locked;
 use crate::objects::restores::{Objects, Restores, tag};
 use crate::objects::usage::Usage;
 use crate::runtime::context::End;
@@ -39,6 +41,10 @@ impl Follower {
         if let Some(diagnostic) = server_diagnostic(control).await? {
             return Err(self.context.refuse(diagnostic));
         }
+        let mut is_replaced = self.context.config.aside.lock_publication().await;
+        if std::mem::take(&mut *is_replaced) {
+            self.remember_publications(control).await?;
+        }
         // The catalog snapshot alters no table during a restore.
         self.publications(control).await?;
         let mut catalog = self.context.read_catalog(control, groups, Feed::Wal, scope).await?;
@@ -55,7 +61,9 @@ impl Follower {
             // The feed did not receive changes of tables that the publication lacked.
             let incomplete = catalog.groups_of(&publication.lacking);
             self.checkpoint.uncover(|group| incomplete.contains(group));
-            refusal = self.complete(control, &publication).await?;
+            if publication.spare(&self.context.config.aside, &catalog) {
+                refusal = self.complete(control, &publication, &catalog).await?;
+            }
             self.context.hand_over(control, Feed::Wal, &catalog.tables).await?;
             publication = Publication::look_up(control, &publication.name, &catalog).await?;
             let incomplete = catalog.groups_of(&publication.lacking);
@@ -63,13 +71,45 @@ impl Follower {
         }
         catalog.add_stamps(|name, table| publication.stamp(name, table));
         catalog.is_unfinished |= refusal.as_ref().is_some_and(|refusal| refusal.is_passing);
-        let refused = refusal.map(|refusal| refusal.diagnostic);
+        if let Some(Refusal { diagnostic, is_passing: false }) = &refusal {
+            let lacking = publication.lacking.iter().filter(|name| !self.is_aside(name, &catalog));
+            let lacking = lacking.cloned().collect();
+            learned::refuse(&mut catalog, groups, &lacking, &diagnostic.problem);
+        }
+        let is_aside = self.note_aside(&publication, &catalog, refusal.as_ref());
+        let refused = refusal.filter(|refusal| !(is_aside && refusal.is_passing)).map(|refusal| refusal.diagnostic);
         self.context.note_coverage(groups, Feed::Wal, &catalog);
         self.context.report_diagnostics(catalog.all_diagnostics().into_iter().chain(refused.clone()).collect());
         match refused {
-            Some(diagnostic) if catalog.covered.is_empty() => Err(self.context.refuse(diagnostic)),
+            Some(diagnostic) if catalog.covered.is_empty() && !is_aside => Err(self.context.refuse(diagnostic)),
             _ => Ok(catalog),
         }
+    }
+
+    fn is_aside(&self, name: &TableName, catalog: &CatalogSnapshot) -> bool {
+        let aside = &self.context.config.aside;
+        aside.is_muted() || catalog.tables.get(name).is_some_and(|table| aside.has(table.oid))
+    }
+
+    /// Shows in the feed's status which groups lack their tables because of a migration, and returns true
+    /// if there are any. The next transaction of a migration may lock the table before the feed has
+    /// published it again. So a group stays among them while the feed's refusal is passing.
+    fn note_aside(&self, publication: &Publication, catalog: &CatalogSnapshot, refusal: Option<&Refusal>) -> bool {
+        let own = publication.lacking.iter().filter(|name| self.is_aside(name, catalog));
+        let mut groups = catalog.groups_of(&own.cloned().collect());
+        if refusal.is_some_and(|refusal| refusal.is_passing) {
+            let (former, has_migration) = (self.context.health.status().aside, !self.context.config.aside.is_empty());
+            let locked = catalog.groups_of(&publication.lacking).into_iter();
+            groups.extend(locked.filter(|group| has_migration || former.contains(group)));
+        }
+        let has_any = !groups.is_empty();
+        self.context.health.update(|status| status.aside = groups);
+        has_any
+    }
+
+    async fn remember_publications(&mut self, control: &mut PgConnection) -> Result<(), SessionError> {
+        self.context.restores.remember(objects(&Publication::all(control, &self.context.config.name).await?));
+        Ok(())
     }
 
     /// The names of the feed's publications, the newest first. Also notes whether another session has replaced it.
@@ -109,14 +149,18 @@ impl Follower {
         &mut self,
         control: &mut PgConnection,
         publication: &Publication,
+        catalog: &CatalogSnapshot,
     ) -> Result<Option<Refusal>, SessionError> {
         // A restore may have begun since the last look.
         self.publications(control).await?;
         if !self.context.restores.may_alter(control).await? {
             return Ok(Some(Refusal { diagnostic: Restores::diagnostic(), is_passing: true }));
         }
-        let refusal = publication.complete(control).await?;
-        self.context.restores.remember(objects(&Publication::all(control, &self.context.config.name).await?));
+        let lacking = publication.lacking.iter().filter_map(|name| Some(catalog.tables.get(name)?.oid)).collect();
+        let was_aside = !self.context.health.status().aside.is_empty();
+        let is_impatient = !self.context.config.aside.is_empty() || was_aside && are_locked(control, lacking).await?;
+        let refusal = publication.complete(control, is_impatient).await?;
+        self.remember_publications(control).await?;
         Ok(refusal)
     }
 

@@ -9,6 +9,7 @@ use sqlx::postgres::PgConnection;
 
 use super::published::Published;
 use crate::catalog::tables::{CatalogSnapshot, Table};
+use crate::objects::aside::AsideTables;
 use crate::objects::ddl;
 use crate::objects::restores::TAG;
 use crate::objects::usage::Usage;
@@ -95,8 +96,7 @@ impl Publication {
         name: &str,
         catalog: &CatalogSnapshot,
     ) -> Result<Publication, SessionError> {
-        let has_generated = super::server::version(connection).await? >= FIRST_WITH_GENERATED;
-        let options = if has_generated { format!("{OPTIONS}, {GENERATED}") } else { OPTIONS.to_owned() };
+        let options = options(connection).await?;
         let tables = catalog.tables.keys();
         let creation = format!(
             "CREATE PUBLICATION {} FOR TABLE {} WITH ({options})",
@@ -143,10 +143,23 @@ impl Publication {
         entries.fold(self.found.stamp.clone(), |stamp, entry| format!("{stamp} {}", entry.oid))
     }
 
+    /// Leaves out the steps that would publish a table which is aside. Returns true if any step is left.
+    pub(super) fn spare(&mut self, aside: &AsideTables, catalog: &CatalogSnapshot) -> bool {
+        let is_aside = |name: &TableName| catalog.tables.get(name).is_some_and(|table| aside.has(table.oid));
+        let is_muted = self.existed && aside.is_muted();
+        self.steps.retain(|(table, _)| !is_muted && !table.as_ref().is_some_and(is_aside));
+        !self.steps.is_empty()
+    }
+
     /// Runs the missing statements. If the database refuses one, the result has the SQL for an
     /// administrator.
-    pub(super) async fn complete(&self, connection: &mut PgConnection) -> Result<Option<Refusal>, SessionError> {
-        let (mut steps, mut refusal) = (ddl::Steps::new("completes its publication", self.steps.len()), None);
+    pub(super) async fn complete(
+        &self,
+        connection: &mut PgConnection,
+        is_impatient: bool,
+    ) -> Result<Option<Refusal>, SessionError> {
+        let mut steps = ddl::Steps::new("completes its publication", self.steps.len()).impatient_if(is_impatient);
+        let mut refusal = None;
         for (table, statement) in &self.steps {
             let Err(error) = steps.run(connection, table.as_ref(), statement).await? else { continue };
             let (problem, hint) = match table.as_ref().filter(|_| is_passing(&error)) {
@@ -190,7 +203,8 @@ impl Publication {
         let mut is_done = context.restores.may_alter(connection).await?;
         let is_ours = is_done && Usage::of(&context.config.name, Feed::Wal).is_unused_by_others(connection).await?;
         let due = Vec::from_iter(self.surplus.iter().filter(|surplus| is_ours || surplus.is_blocked));
-        let mut steps = ddl::Steps::new("removes tables from its publication", due.len());
+        let mut steps = ddl::Steps::new("removes tables from its publication", due.len())
+            .impatient_if(!context.config.aside.is_empty());
         for surplus in due {
             let (table, statement) = step(&self.name, "DROP", &surplus.table);
             if let Err(error) = steps.run(connection, table.as_ref(), &statement).await? {
@@ -211,6 +225,18 @@ impl Publication {
         ddl::execute(connection, &statement).await?;
         tracing::info!(name, "the change feed has dropped its publication");
         Ok(())
+    }
+
+    /// Takes all tables out of the publication `name`, without locking any. Returns false if a feed has
+    /// not created it, or if the database refuses.
+    pub(crate) async fn replace_by_empty(connection: &mut PgConnection, name: &str) -> Result<bool, SessionError> {
+        if !Published::look_up(connection, name).await?.is_some_and(|published| published.is_replaceable()) {
+            return Ok(false);
+        }
+        let (quoted, options) = (Name(name), options(connection).await?);
+        let sql = format!("DROP PUBLICATION {quoted}; CREATE PUBLICATION {quoted} WITH ({options}); {}", mark(name));
+        let mut step = ddl::Steps::new("empties its publication for a migration", 1).impatient_if(true);
+        Ok(step.run(connection, None, &sql).await?.is_ok())
     }
 
     fn compare_options(&mut self, name: &str, tables: &BTreeMap<TableName, Table>) {
@@ -263,6 +289,12 @@ impl Publication {
             self.missing.push(format!("ALTER PUBLICATION {} ADD TABLE {names}", Name(name)));
         }
     }
+}
+
+/// The options of a new publication.
+async fn options(connection: &mut PgConnection) -> Result<String, SessionError> {
+    let has_generated = super::server::version(connection).await? >= FIRST_WITH_GENERATED;
+    Ok(if has_generated { format!("{OPTIONS}, {GENERATED}") } else { OPTIONS.to_owned() })
 }
 
 fn step(publication: &str, verb: &str, table: &TableName) -> (Option<TableName>, String) {

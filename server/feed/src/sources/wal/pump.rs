@@ -127,9 +127,9 @@ impl Follower {
                 }
                 changed = self.context.groups.changed() => {
                     changed.map_err(|_| End::Closed)?;
-                    let scope = self.context.ask(stream.checks.catalog.scope(&mut stream.control)).await?;
-                    self.refresh_groups(&mut stream, scope).await?;
+                    self.take_groups(&mut stream).await?;
                 }
+                Ok(()) = self.context.aside_changes.changed() => self.take_groups(&mut stream).await?,
                 room = queue.room_for(weight.unwrap_or_default()), if weight.is_some() => {
                     self.send(room?, &mut stream);
                 }
@@ -146,6 +146,12 @@ impl Follower {
             }
             self.advance_slot(&mut stream).await?;
         }
+    }
+
+    /// Applies a change of the groups, or of the tables that are aside.
+    async fn take_groups(&mut self, stream: &mut Stream) -> Result<(), End> {
+        let scope = self.context.ask(stream.checks.catalog.scope(&mut stream.control)).await?;
+        self.refresh_groups(stream, scope).await
     }
 
     /// Drops the slot at a former primary, where it would keep the log until the disk is full.

@@ -184,7 +184,7 @@ impl EventHandler {
         let found = lookups.find(lookup, rows, &counts.reverse_queries).await;
         if found == AffectedKeys::All {
             counts.failed_lookups.fetch_add(1, Relaxed);
-            if is_learned && began.elapsed() >= SLOW_LOOKUP {
+            if is_learned && began.elapsed() >= SLOW_LOOKUP && !lookups.was_hindered(lookup) {
                 self.driver.cache.drop_slow_query(&lookup.naming.group);
             }
         }

@@ -47,7 +47,11 @@ pub async fn sample(cache: Arc<Cache>) -> Infallible {
     let (mut audit, mut reads, mut resting) = (Audit::new(&cache, origin), 0, HashMap::<String, Backoff>::new());
     loop {
         let intervals = std::mem::take(&mut audit.look.took).div_duration_f64(TIME_PER_INTERVAL);
-        tokio::time::sleep(interval.mul_f64(intervals.max(1.0))).await;
+        let due = tokio::time::Instant::now() + interval.mul_f64(intervals.max(1.0));
+        if tokio::time::timeout_at(due, origin.await_pause()).await.is_ok() {
+            audit.look.close().await;
+            tokio::time::sleep_until(due).await;
+        }
         let groups = origin.groups();
         if std::mem::replace(&mut reads, groups.usage().reads) == reads
             || cache.core.is_upkeep_paused(cache.core.clock.unix_millis())

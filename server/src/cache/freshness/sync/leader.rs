@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::levels;
 use forebay_feed::BarrierError;
-use forebay_origin::{Feed, Groups, WriteStrategy};
+use forebay_origin::{Feed, GroupConfig, Groups, WriteStrategy};
 use futures_util::future::join;
 
 use super::{RETRY_PAUSE, Scope, SyncError};
@@ -132,19 +132,22 @@ fn suspended(cache: &Cache) -> BTreeSet<String> {
     agreed
 }
 
-/// The groups that a feed excludes for errors of their own. A group with `write` is not among them,
-/// because it must keep written values. Neither is a group of `--tables`, which the node
-/// replaces or removes within seconds of a migration.
+/// The groups that a feed excludes for errors of their own, or for a migration that is under way. A group
+/// with `write` is not among them, because it must keep written values. Neither is a broken group of
+/// `--tables`, which the node replaces or removes within seconds.
 pub(crate) fn suspendable(cache: &Cache, feed: Feed) -> BTreeSet<String> {
     let (Some(origin), Some(view)) = (&cache.origin, cache.freshness.view_of(feed)) else { return BTreeSet::new() };
     if cache.core.member().is_some_and(|it| require_release(&it.state(), levels::SUSPENDED_GROUPS, "").is_err()) {
         return BTreeSet::new();
     }
-    let groups = origin.groups();
-    let may_suspend = |name: &String| {
-        groups.rules_named(name).is_some_and(|it| it.group.write == WriteStrategy::None && !it.group.is_of_table)
+    let (groups, status) = (origin.groups(), view.status());
+    let is_left = origin.is_database_left() && feed != Feed::Kafka;
+    let may_suspend = |group: &&GroupConfig| {
+        let is_broken = !group.is_of_table && status.broken.contains(&group.name);
+        group.write == WriteStrategy::None && (is_left || is_broken || status.aside.contains(&group.name))
     };
-    view.status().broken.into_iter().filter(may_suspend).collect()
+    let own = groups.iter().filter(|group| group.change_feed() == Some(feed));
+    own.filter(may_suspend).map(|group| group.name.clone()).collect()
 }
 
 /// A commit after the barrier can hide keys from a reverse query before it, by changing a link. The

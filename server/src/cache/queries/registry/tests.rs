@@ -87,6 +87,56 @@ fn a_query_whose_loads_mostly_fail_leaves_with_the_error() {
 }
 
 #[test]
+fn an_outage_drops_no_query() {
+    let mut leader = Leader::with(&["a"]);
+    for _ in 0..100 {
+        leader.read("a", &Usage { errors: 500, outage_errors: 500, ..reads(500, 500) });
+        leader.now += FIRST_REFUSAL;
+    }
+    // The cache is empty afterwards.
+    leader.read("a", &reads(200, 200));
+    assert_eq!(leader.leaving(), [""; 0]);
+}
+
+#[test]
+fn failures_between_hits_never_lengthen_the_wait() {
+    let failures: [fn(&mut Leader); 3] = [
+        |leader| leader.read("a", &Usage { errors: 5, ..reads(5, 5) }),
+        |leader| leader.registry.refuse_unfollowed(QueryDigest::of("a"), "no table", leader.now),
+        |leader| leader.registry.postpone(QueryDigest::of("a"), "locked", leader.now),
+    ];
+    let mut leader = Leader::with(&[]);
+    for fail in failures.iter().cycle().take(9) {
+        leader.set_learned(&["a"]);
+        leader.read("a", &reads(2, 1));
+        fail(&mut leader);
+        assert_eq!(leader.want("a", 9)[0].time_left, SHORT_REFUSAL);
+        // The failure lasts, and the cluster is slow to remove the query.
+        leader.now += SHORT_REFUSAL;
+        leader.set_learned(&["a"]);
+        fail(&mut leader);
+        assert_eq!(leader.leaving(), ["a"]);
+        leader.set_learned(&[]);
+        assert!(leader.want("a", 9).is_empty());
+    }
+}
+
+#[test]
+fn a_query_that_fails_again_without_a_hit_is_refused() {
+    let mut leader = Leader::with(&[]);
+    for wait in [SHORT_REFUSAL, FIRST_REFUSAL, 2 * FIRST_REFUSAL] {
+        leader.set_learned(&["a"]);
+        leader.read("a", &Usage { errors: 5, ..reads(5, 5) });
+        leader.set_learned(&[]);
+        assert_eq!(leader.want("a", 9)[0].time_left, wait);
+        leader.now += wait;
+    }
+    leader.want("never cached", 9);
+    leader.registry.refuse_unfollowed(QueryDigest::of("never cached"), "it uses now()", leader.now);
+    assert_eq!(leader.want("never cached", 9)[0].time_left, FIRST_REFUSAL);
+}
+
+#[test]
 fn an_unused_query_leaves_sooner_if_another_one_needs_its_room() {
     let mut leader = Leader::with(&["used", "unused"]);
     leader.now += DISPLACEABLE_AFTER;
