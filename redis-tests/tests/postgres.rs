@@ -2,6 +2,7 @@
 //! `make test-databases` runs it on each supported version.
 
 pub(crate) mod check;
+pub(crate) mod ddl;
 pub(crate) mod feeds;
 mod guest;
 mod hosted;

@@ -3,6 +3,7 @@
 
 mod checker;
 mod commits;
+mod ddl;
 mod derived;
 mod learned;
 mod sqlite;

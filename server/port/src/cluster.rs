@@ -7,6 +7,7 @@
 //! | `SYNC` | the position up to which all commits have taken effect, after a barrier |
 //! | `COMMIT` | the same; or 0 if the feed is behind, and the nodes bypass their entries |
 //! | `FACTS version mode` | the [`ClusterFacts`](facts::ClusterFacts) as JSON |
+//! | `ASIDE json` | 1 if the feed has stepped aside for an [`AsideRequest`](forebay_origin::AsideRequest), 0 if it need not |
 //!
 //! A *bypass* is that of `FOREBAY.QUERY`: four strings, of which the third is a pause in milliseconds.
 //!

@@ -98,6 +98,9 @@ impl Connection {
         if has_commit {
             Box::pin(self.shared.await_commit(has_migration)).await;
         }
+        if self.conversation.is_between_transactions() {
+            self.conversation.migration.end_transaction();
+        }
         Ok(())
     }
 
@@ -112,6 +115,10 @@ impl Connection {
         loop {
             let (may_answer, input) = (!self.client.is_full() && !self.server.has_ended, &mut self.client.input);
             let Some(read) = self.conversation.take_requests(input, &mut self.server.output, may_answer)? else {
+                // The requests are still in the output, because only `poll_input` writes it.
+                if self.conversation.migration.must_ask() {
+                    Box::pin(self.conversation.migration.step_aside(&self.shared)).await;
+                }
                 return Ok(());
             };
             self.answer(read).await?;
@@ -136,7 +143,7 @@ impl Connection {
         if has_replies || has_requests {
             return Poll::Ready(true);
         }
-        let is_between_transactions = self.conversation.is_quiet() && self.conversation.session.is_idle();
+        let is_between_transactions = self.conversation.is_between_transactions();
         let is_closing = is_between_transactions && self.client.input.is_empty() && closing.poll(context).is_ready();
         if self.client.is_broken || self.client.output.is_empty() && (self.server.has_ended || is_closing) {
             return Poll::Ready(false);

@@ -26,6 +26,7 @@ use forebay_origin::SessionFacts;
 
 use crate::Shared;
 use crate::message::{self, Fields};
+use crate::migration::Migration;
 use crate::session::Session;
 use crate::statement::Statement;
 use crate::texts::Variant;
@@ -48,6 +49,7 @@ pub(crate) struct Conversation {
     /// False for a connection to another database, which is only relayed.
     is_cached: bool,
     pub(crate) session: Session,
+    pub(crate) migration: Migration,
     strings: Strings,
     names: Names,
     expected: VecDeque<Expected>,
@@ -118,7 +120,13 @@ struct Strings {
 
 impl Conversation {
     /// `parameters` has the bodies of the login's `ParameterStatus` messages.
-    pub(crate) fn new(shared: Arc<Shared>, session: Session, is_cached: bool, parameters: &[Vec<u8>]) -> Conversation {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        session: Session,
+        role: &[u8],
+        is_cached: bool,
+        parameters: &[Vec<u8>],
+    ) -> Conversation {
         let mut strings = Strings::default();
         for parameter in parameters {
             strings.note(Fields(parameter));
@@ -127,6 +135,7 @@ impl Conversation {
             shared,
             is_cached,
             session,
+            migration: Migration::new(role, is_cached),
             strings,
             names: Names::default(),
             expected: VecDeque::new(),
@@ -149,6 +158,12 @@ impl Conversation {
     #[inline]
     pub(crate) fn is_quiet(&self) -> bool {
         self.expected.is_empty() && self.request_left == 0 && self.reply_left == 0 && !self.is_unsynced && !self.is_lost
+    }
+
+    /// True if no transaction is open or about to begin.
+    #[inline]
+    pub(crate) fn is_between_transactions(&self) -> bool {
+        self.is_quiet() && self.session.is_idle()
     }
 
     /// True while a probe has replies outstanding.
@@ -182,6 +197,7 @@ impl Conversation {
     #[cold]
     fn lose(&mut self) {
         (self.is_lost, self.expected, self.names) = (true, VecDeque::new(), Names::default());
+        self.migration.end_transaction();
     }
 }
 

@@ -19,6 +19,7 @@
 //! | `conversation`, `message` | follows the messages in both directions; no I/O |
 //! | `session` | the role, the settings and the transaction of a connection; no I/O |
 //! | `statement` | the effect of a text, and its values as parameters; pure |
+//! | `migration` | lets the feed step aside for DDL |
 //! | `texts` | what all connections know about a read |
 //! | `cluster`, `freshness` | the requests to the cluster, and the barriers |
 
@@ -32,6 +33,7 @@ mod freshness;
 mod listener;
 mod login;
 mod message;
+mod migration;
 mod session;
 mod statement;
 mod texts;

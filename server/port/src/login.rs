@@ -137,7 +137,7 @@ async fn open(
         digest.update([b"\0", name, b"\0", value].concat());
     }
     let session = Session::new(digest.finalize().into(), epoch.unwrap_or_default());
-    let conversation = Conversation::new(Arc::clone(shared), session, is_cached, &welcome.parameters);
+    let conversation = Conversation::new(Arc::clone(shared), session, startup.user(), is_cached, &welcome.parameters);
     Ok((login.server, conversation, Registration::new(Arc::clone(shared), welcome.key, host)))
 }
 

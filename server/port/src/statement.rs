@@ -13,7 +13,7 @@ pub(crate) mod parameters;
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use forebay_origin::{MAX_TEXT, Token, is_select, tokens};
+use forebay_origin::{ConflictScanner, MAX_TEXT, Token, is_select, tokens};
 use parking_lot::Mutex;
 
 use crate::cluster::facts::Knowledge;
@@ -24,6 +24,8 @@ use effect::Effect;
 /// The estimated bytes of a statement besides its texts.
 const BYTES_BESIDE_TEXT: usize = 512;
 
+const DATABASE: &[u8] = b"database";
+
 static UNKNOWN: LazyLock<Arc<Statement>> = LazyLock::new(|| Arc::new(Statement::with(Effect::unknown(), 0)));
 
 /// The text of a `Query` or a `Parse`.
@@ -33,6 +35,8 @@ pub(crate) struct Statement {
     hazards_serial: u64,
     /// `None` unless the cache may have results for it.
     pub(crate) read: Option<Read>,
+    /// The text, if the feed may have to step aside for it.
+    pub(crate) ddl: Option<Box<str>>,
     /// Postgres' description of this statement on this connection.
     pub(crate) description: Mutex<Description>,
 }
@@ -84,12 +88,22 @@ impl Statement {
         Arc::new(if sql.len() <= MAX_TEXT && is_select(&tokens) && tokens.iter().any(|token| token.is("from")) {
             Statement { read: Some(Read::of(&tokens, types, reader)), ..Statement::with(Effect::read(), serial) }
         } else {
-            Statement::with(Effect::of(&tokens, reader.knowledge.map(|knowledge| &*knowledge.hazards)), serial)
+            let effect = Effect::of(&tokens, reader.knowledge.map(|knowledge| &*knowledge.hazards));
+            Statement { ddl: effect.migrates.then(|| ddl(sql)).flatten(), ..Statement::with(effect, serial) }
         })
     }
 
+    /// A statement on a connection that is only relayed. It may still be about the cached database.
+    pub(crate) fn of_other_database(sql: &[u8]) -> Arc<Statement> {
+        let names_database = sql.windows(DATABASE.len()).any(|word| word.eq_ignore_ascii_case(DATABASE));
+        match names_database.then(|| ddl(sql)).flatten() {
+            None => Statement::unknown(),
+            ddl => Arc::new(Statement { ddl, ..Statement::with(Effect::unknown(), 0) }),
+        }
+    }
+
     fn with(effect: Effect, hazards_serial: u64) -> Statement {
-        Statement { effect, hazards_serial, read: None, description: Mutex::default() }
+        Statement { effect, hazards_serial, read: None, ddl: None, description: Mutex::default() }
     }
 
     /// True if it may now run code that its effect does not account for.
@@ -105,8 +119,13 @@ impl Statement {
     /// The bytes that it keeps alive.
     pub(crate) fn weight(&self) -> usize {
         // The description of a read is about as long as its text.
-        BYTES_BESIDE_TEXT + self.read.as_ref().map_or(0, |read| 2 * read.text.sql.len() + read.values.len())
+        let of_read = self.read.as_ref().map_or(0, |read| 2 * read.text.sql.len() + read.values.len());
+        BYTES_BESIDE_TEXT + of_read + self.ddl.as_ref().map_or(0, |ddl| ddl.len())
     }
+}
+
+fn ddl(sql: &[u8]) -> Option<Box<str>> {
+    str::from_utf8(sql).ok().filter(|sql| ConflictScanner::matters(sql)).map(Box::from)
 }
 
 impl Read {

@@ -16,7 +16,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use forebay_cluster::levels;
 use forebay_feed::{AsideSession, AsideTables, FootprintError, Threatened};
 use forebay_origin::{AsideRequest, Origin};
 use futures_util::future::join_all;
@@ -65,9 +64,7 @@ impl Default for Migrations {
 /// Begins, renews or ends a lease. Returns false if the conflicts threaten nothing, and `None` if
 /// the cluster cannot tell.
 pub async fn step_aside(cache: &Cache, request: AsideRequest) -> Option<bool> {
-    if cache.core.cluster.as_ref().is_some_and(|cluster| cluster.state().borrow().level() < levels::POSTGRES_PORT) {
-        return None;
-    }
+    cache.check_release_for_ports().ok()?;
     if leads(cache) {
         return serve_as_leader(cache, request).await;
     }
@@ -164,9 +161,8 @@ async fn update<T>(cache: &Cache, change: impl FnOnce(&mut Leases) -> T) -> T {
 
 async fn tell_members(cache: &Cache, request: &AsideRequest) {
     let (Some(cluster), topology) = (&cache.core.cluster, cache.core.topology.load_full()) else { return };
-    let (state, message) = (Arc::clone(&cluster.state().borrow()), message(&Question::ToMember(request.clone())));
-    let others = state.members().filter(|member| Some(member.number) != topology.number_here());
-    let others = others.filter_map(|member| topology.node(member.number));
+    let message = message(&Question::ToMember(request.clone()));
+    let others = topology.nodes().iter().filter(|node| Some(node.number) != topology.number_here());
     let calls = Vec::from_iter(others.map(|it| cluster.peers.call(&it.peer_address, topology.epoch(), &message, true)));
     let _repeated_with_the_renewal = timeout(NODES_TIMEOUT, join_all(calls)).await;
 }

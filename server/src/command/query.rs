@@ -131,6 +131,7 @@ pub enum PortRequest {
     Sync,
     Commit,
     Facts,
+    Aside,
 }
 
 /// The requests are those of `server/port/src/cluster.rs`.
@@ -140,6 +141,7 @@ fn port(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         (b"SYNC", 2) => PortRequest::Sync,
         (b"COMMIT", 2) => PortRequest::Commit,
         (b"FACTS", 4) => PortRequest::Facts,
+        (b"ASIDE", 3) => PortRequest::Aside,
         _ => return Err(CommandError::Syntax),
     };
     if call.node.is_frontend() {

@@ -67,6 +67,7 @@ impl Conversation {
         let reader = Reader { texts, knowledge, history, has_standard_strings: self.strings.are_standard() };
         match (fields.string(), if tag == b'P' { fields.oids() } else { Some(Vec::new()) }) {
             (Some(sql), Some(types)) if fields.is_empty() && self.is_cached => Statement::read(sql, types, reader),
+            (Some(sql), _) if !self.is_cached => Statement::of_other_database(sql),
             _ => Statement::unknown(),
         }
     }
@@ -191,6 +192,9 @@ impl Conversation {
                 Change::Deallocate(None) => self.names.forget_named_statements(),
                 _ => {}
             }
+        }
+        if let Some(sql) = &statement.ddl {
+            self.migration.note(sql);
         }
         let verifies = self.declined.take().and_then(|declined| declined.verifies);
         let is_hazardous = statement.is_hazardous(knowledge);

@@ -78,6 +78,10 @@ impl Startup {
         self.parameter(b"database").filter(|name| !name.is_empty()).or_else(|| self.parameter(b"user"))
     }
 
+    pub(super) fn user(&self) -> &[u8] {
+        self.parameter(b"user").unwrap_or_default()
+    }
+
     pub(super) fn replicates(&self) -> bool {
         self.parameter(b"replication").is_some_and(|value| !matches!(value, b"false" | b"off" | b"no" | b"0"))
     }

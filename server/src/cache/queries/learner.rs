@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use forebay_cluster::state::StateChange;
 use forebay_cluster::{Release, levels};
 use forebay_feed::{ASIDE, FeedState, FeedStatus};
-use forebay_origin::{Feed, LearnedQuery, MAX_GROUPS, Origin, Profile, QueryDigest, QueryText, Rules, SessionError, feed_for_queries};
+use forebay_origin::{
+    Feed, LearnedQuery, MAX_GROUPS, Origin, Profile, QueryDigest, QueryText, Rules, SessionError, feed_for_queries,
+};
 use tracing::{info, warn};
 
 use super::agreed::{self, Change};

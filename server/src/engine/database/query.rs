@@ -9,6 +9,7 @@ use crate::base::error::CommandError;
 use crate::cache::freshness::bypass;
 use crate::cache::freshness::fill::LoadResult;
 use crate::cache::freshness::sync::{Scope, sync_to};
+use crate::cache::migrations;
 use crate::cache::queries::report;
 use crate::command::query::{self, PortRequest, QueryRequest};
 use crate::command::session::Session;
@@ -78,6 +79,13 @@ impl Engine {
         let synced = match request {
             PortRequest::Sync => sync_to(cache, Scope::Ports, PORT_SYNC_TIMEOUT).await,
             PortRequest::Commit => bypass::commit(cache).await,
+            PortRequest::Aside => {
+                let request =
+                    serde_json::from_slice(args.get(2).unwrap_or_default()).map_err(|_| CommandError::Syntax)?;
+                let is_aside = migrations::step_aside(cache, request).await;
+                let unknown = CommandError::text("TRYAGAIN the feed leader has not stepped aside");
+                return Ok(reply.integer(is_aside.ok_or(unknown)?.into()));
+            }
             PortRequest::Facts => {
                 let (known, is_urgent) = (args.get(2).unwrap_or_default(), args.get(3) == Some(b"NOW"));
                 let facts = cache.port_facts(known, is_urgent).await.map_err(error)?;
