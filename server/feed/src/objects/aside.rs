@@ -166,8 +166,9 @@ impl AsideSession {
     /// When the primary does not answer.
     pub fn await_closed_feeds(&mut self) -> BoxFuture<'_, Result<(), FootprintError>> {
         async move {
-            let Footprint { connection, name } = &mut self.0;
-            while !Slot::connected_terms(connection, &connection_prefix(name)).await?.is_empty() {
+            let prefix = connection_prefix(&self.0.name);
+            while !Slot::connected_terms(&mut self.0.connection, &prefix).await?.is_empty() {
+                self.0.end_slot_creation().await?;
                 tokio::time::sleep(SESSION_CHECK_INTERVAL).await;
             }
             Ok(())

@@ -2,11 +2,13 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use forebay_origin::Feed;
 use forebay_origin::internals::SessionError;
 
-use super::context::{End, FeedContext};
+use super::context::{End, FeedContext, is_wanted};
 use super::verifier::MOVED;
 use crate::change::FeedEvent;
 use crate::status::FeedState;
@@ -15,6 +17,10 @@ use crate::status::FeedState;
 pub(crate) trait Source {
     /// The time that it gets to clean up at a former primary.
     const TIME_TO_LEAVE: Duration = Duration::ZERO;
+
+    /// Its feed, if a pause ends its attempt at once. A feed that starts keeps one session open while
+    /// it opens the next, and `DROP DATABASE` would wait for the first and block the second.
+    const PAUSES_AS: Option<Feed> = None;
 
     /// The context that sends the feed's events.
     fn context(&mut self) -> &mut FeedContext;
@@ -35,6 +41,7 @@ pub(crate) trait Source {
 /// Follows the source until the feed is closed, with a pause after each attempt.
 pub(crate) async fn follow_until_closed<S: Source>(mut source: S) {
     loop {
+        let paused = next_pause(source.context(), S::PAUSES_AS);
         let FeedContext { closing, verifier, queue, config, .. } = source.context();
         let (closing, verifier, queue, sends_marks) =
             (closing.clone(), Arc::clone(verifier), queue.clone(), config.sends_marks);
@@ -50,6 +57,7 @@ pub(crate) async fn follow_until_closed<S: Source>(mut source: S) {
             () = closing.cancelled() => End::Closed,
             Err(end) = source.follow() => end,
             () = moved => End::Moved,
+            Some(()) = paused => End::Paused,
         };
         let has_other_server = verifier.has_other_server();
         verifier.leave();
@@ -67,5 +75,17 @@ pub(crate) async fn follow_until_closed<S: Source>(mut source: S) {
         if source.context().pause().await.is_err() {
             return;
         }
+    }
+}
+
+/// Resolves when the feed goes from running to paused, or with `None` if it never will.
+fn next_pause(context: &FeedContext, feed: Option<Feed>) -> impl Future<Output = Option<()>> + use<> {
+    let (mut groups, flag) = (context.groups.clone(), Arc::clone(&context.config.is_paused));
+    async move {
+        let feed = feed?;
+        for is_paused in [false, true] {
+            groups.wait_for(|groups| (flag.load(Relaxed) && !is_wanted(groups, feed)) == is_paused).await.ok()?;
+        }
+        Some(())
     }
 }

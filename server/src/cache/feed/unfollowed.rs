@@ -76,6 +76,7 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
         if origin.feeds_paused().load(Relaxed) {
             handler.close_idle_connections();
         }
+        let is_left = origin.is_database_left();
         let (groups, mut unfollowed, mut panicked) = (origin.groups(), BTreeSet::new(), None);
         let wanted = &std::mem::take(&mut cache.groups.suspensions.lock().wanted) | &announced.suspended;
         let mut suspended = BTreeSet::new();
@@ -100,7 +101,7 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
                 || names.iter().any(|name| !announced.groups.contains(*name)) && observed.is_down(origin).await;
             let stays = |name: &String| observed.failing_since.is_some() && announced.groups.contains(name);
             let is_unfollowed = |name: &&String| is_down || stays(name) || status.excluded.contains(name);
-            let is_wanted = |name: &String| wanted.contains(name) || is_aside(origin, &status, name);
+            let is_wanted = |name: &String| wanted.contains(name) || is_left || status.aside.contains(name);
             suspended.extend(suspendable(cache, feed).into_iter().filter(is_wanted));
             unfollowed.extend(names.into_iter().filter(is_unfollowed).cloned());
         }
@@ -115,7 +116,7 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
                 let may_pass = groups
                     .iter()
                     .filter(|it| unfollowed.groups.contains(&it.name))
-                    .all(|it| may_be_followed_soon(cache, it));
+                    .all(|it| is_left || may_be_followed_soon(cache, it));
                 next_error = Instant::now() + if may_pass { ERROR_DELAY } else { Duration::ZERO };
             }
             // The end of a suspension voids the loads that have begun during it.
@@ -170,10 +171,6 @@ fn has_unfollowed_topics(origin: &Origin) -> bool {
         .groups()
         .rules()
         .any(|rules| rules.unfollowed_ttl.is_some() && rules.group.change_feed() == Some(Feed::Kafka))
-}
-
-fn is_aside(origin: &Origin, status: &FeedStatus, group: &str) -> bool {
-    origin.is_database_left() || status.aside.contains(group)
 }
 
 /// True for a group that is aside, and for an excluded group of `--tables`.

@@ -40,6 +40,8 @@ pub(super) async fn run(address: Address, context: FeedContext) {
 }
 
 impl Source for Listener {
+    const PAUSES_AS: Option<Feed> = Some(Feed::Notify);
+
     fn context(&mut self) -> &mut FeedContext {
         &mut self.context
     }

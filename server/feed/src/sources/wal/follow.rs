@@ -87,6 +87,7 @@ pub(super) async fn run(address: Address, context: FeedContext) {
 
 impl Source for Follower {
     const TIME_TO_LEAVE: Duration = Duration::from_secs(1);
+    const PAUSES_AS: Option<Feed> = Some(Feed::Wal);
 
     fn context(&mut self) -> &mut FeedContext {
         &mut self.context
