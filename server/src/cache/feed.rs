@@ -99,6 +99,7 @@ impl FeedLeader {
         let leftovers = (Arc::clone(&driver.cache), handler.checkpoint(Feed::Wal));
         tasks.keep("feed-leftovers", &leftovers, |(cache, checkpoint)| footprint::remove_unwanted(cache, checkpoint));
         tasks.keep("feed-pause", &driver.cache, pause::serve);
+        tasks.keep("feed-sessions", &handler, pause::close_sessions);
         tasks.keep("query-learner", &driver.cache, queries::learner::learn);
         tasks.keep("table-watch", driver, |driver| async move { groups::tables::watch(&driver).await });
         FeedLeader { handler, term, tasks, followers: Tasks::on(thread), followed: BTreeSet::new() }

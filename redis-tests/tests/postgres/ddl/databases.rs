@@ -59,5 +59,6 @@ fn no_session_blocks_drop_database_after_a_pause() {
     let mut site = site_with_all_sessions();
     site.node.administer(&["feed", "pause"]).expect("the feeds pause");
     assert_eq!(site.client.command("GET g:t:2"), Reply::bulk("other"));
-    site.database.sql("DROP DATABASE shop");
+    let sessions = "SELECT application_name, state, query FROM pg_stat_activity WHERE datname = 'shop'";
+    assert_eq!(site.database.try_sql("DROP DATABASE shop"), Ok(String::new()), "{}", site.database.sql(sessions));
 }

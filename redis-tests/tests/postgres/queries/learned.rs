@@ -2,10 +2,10 @@
 
 mod guards;
 mod limits;
-mod profiles;
-mod safety;
 mod outages;
+mod profiles;
 mod roles;
+mod safety;
 
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;

@@ -13,6 +13,7 @@ use forebay_feed::{FeedState, leave_database};
 use forebay_origin::{Feed, Origin};
 use futures_util::FutureExt;
 
+use super::events::EventHandler;
 use crate::cache::Cache;
 use crate::cache::groups::feed_facts::{FeedReport, FeedRequest};
 
@@ -54,6 +55,16 @@ pub(super) async fn serve(cache: Arc<Cache>) -> Infallible {
             let fact = Subject::FeedReport.fact(serde_json::to_string(&report).unwrap_or_default());
             let _repeated_if_lost = member.membership.propose(StateChange::record([fact])).await;
         }
+    }
+}
+
+/// Closes the feed leader's idle sessions during each pause, so that none blocks `DROP DATABASE`.
+pub(super) async fn close_sessions(handler: Arc<EventHandler>) -> Infallible {
+    let Some(origin) = &handler.driver.cache.origin else { return std::future::pending().await };
+    loop {
+        origin.await_pause().await;
+        handler.close_idle_connections();
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 

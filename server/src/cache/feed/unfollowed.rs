@@ -73,9 +73,6 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
         if server::change(cache).is_some() {
             handler.announce_server().await;
         }
-        if origin.feeds_paused().load(Relaxed) {
-            handler.close_idle_connections();
-        }
         let is_left = origin.is_database_left();
         let (groups, mut unfollowed, mut panicked) = (origin.groups(), BTreeSet::new(), None);
         let wanted = &std::mem::take(&mut cache.groups.suspensions.lock().wanted) | &announced.suspended;

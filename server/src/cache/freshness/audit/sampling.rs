@@ -68,7 +68,11 @@ pub async fn sample(cache: Arc<Cache>) -> Infallible {
         };
         for key in choose(&cache, &groups, is_due).await {
             if audit.look.took < TIME_PER_INTERVAL {
-                audit.check(&key).await;
+                // A pause must close the session soon, so it ends a check that waits for the feed.
+                tokio::select! {
+                    () = origin.await_pause() => break,
+                    () = audit.check(&key) => {}
+                }
             }
         }
         for (group, audited) in std::mem::take(&mut audit.groups) {
