@@ -2,7 +2,9 @@
 
 mod guards;
 mod limits;
+mod outages;
 mod profiles;
+mod roles;
 mod safety;
 
 use forebay_redis_tests::database::Database;
