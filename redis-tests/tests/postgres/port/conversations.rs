@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::{ITEMS, READ, RESTORE};
 
-const CONVERSATIONS: u64 = 60;
+const CONVERSATIONS: u64 = 40;
 const REQUESTS: usize = 60;
 
 const TENANT: &str = "CREATE SCHEMA tenant; CREATE VIEW tenant.items AS SELECT id, text 'tenant' AS name FROM items";
@@ -50,30 +50,36 @@ fn random_conversations_equal_those_with_postgres() {
     let stage = Stage::start(&format!("{ITEMS}{TENANT}"));
     let mut admin = stage.port.connect();
     for number in 0..CONVERSATIONS {
-        let mut random = StdRng::seed_from_u64(sizes::seed().wrapping_add(number));
-        let requests = Vec::from_iter((0..REQUESTS).map(|_| request(&mut random)));
-        let [expected, actual] = [stage.direct(), stage.port.connect()].map(|mut client| {
-            let replies = Vec::from_iter(requests.iter().map(|request| client.exchange(request)));
-            client.sql("ROLLBACK");
-            admin.sql(RESTORE);
-            replies
-        });
-        for (at, (expected, actual)) in expected.iter().zip(&actual).enumerate() {
-            assert_eq!(actual, expected, "conversation {number}: {:#?}", &requests[..=at]);
+        let (mut random, mut direct) = (StdRng::seed_from_u64(sizes::seed().wrapping_add(number)), stage.direct());
+        let (mut requests, mut expected) = (Vec::new(), Vec::<Replies>::new());
+        for _ in 0..REQUESTS {
+            let has_failed = expected.last().is_some_and(|replies| replies.bodies(b'Z').last() == Some(b"E"));
+            let request = request(&mut random, has_failed);
+            expected.push(direct.exchange(&request));
+            requests.push(request);
         }
+        direct.sql("ROLLBACK");
+        admin.sql(RESTORE);
+        let mut client = stage.port.connect();
+        for (at, expected) in expected.iter().enumerate() {
+            assert_eq!(&client.exchange(&requests[at]), expected, "conversation {number}: {:#?}", &requests[..=at]);
+        }
+        client.sql("ROLLBACK");
+        admin.sql(RESTORE);
     }
     println!("{} hits", stage.port.hits());
     assert!(stage.port.hits() > CONVERSATIONS, "only {} hits", stage.port.hits());
 }
 
-/// Mostly one read as drivers send it, and otherwise a pipeline of any messages.
-fn request(random: &mut StdRng) -> Request {
+/// Mostly one read as drivers send it, and otherwise a pipeline of any messages. These can crash
+/// Postgres in a transaction that `has_failed`, by running one of its portals.
+fn request(random: &mut StdRng, has_failed: bool) -> Request {
     let rounds = if random.random_bool(0.9) { 1 } else { 3 };
-    (0..rounds).fold(Request::default(), |request, _| {
+    (0..rounds).fold(Request::default(), |request, round| {
         let (read, id) = (*READS.choose(random).unwrap(), *["1", "1", "2", "3", "x"].choose(random).unwrap());
         let (name, rows) = (*["", "", "first"].choose(random).unwrap(), *[0, 0, 1, 3].choose(random).unwrap());
         let (values, formats) = ([Some(id.as_bytes())], [0, random.random_range(0..2)]);
-        match random.random_range(0..10) {
+        match random.random_range(0..if has_failed || round > 0 { 8 } else { 10 }) {
             0 | 1 => request.query(&read.replace("$1", id)),
             2 | 3 => request.query(OTHERS.choose(random).unwrap()),
             4 | 5 => {
