@@ -6,7 +6,7 @@
 	test-packages test-kubernetes test-containers test-databases test-applications test-clients test-migration test-upgrade test-upstream test-orms \
 	install-adapters check-adapters check check-code check-proto check-project check-platforms check-advisories check-rust-version \
 	show show-cluster show-console show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness \
-	simulate test-simulator test-guards test-miri proto fuzz bench packages image
+	simulate test-simulator test-linearizability test-guards test-miri proto fuzz bench packages image
 
 define EVERYDAY_HELP
 	@echo "Everyday targets (.ci/run runs them all before a merge):"
@@ -14,6 +14,7 @@ define EVERYDAY_HELP
 	@echo "  make check              check the format, lints, doc links, generated code, workflows and licenses"
 	@echo "  make test-cluster       test clusters, upgrades and memory limits (needs root; installs nftables, dnsmasq, faketime)"
 	@echo "  make test-simulator     simulate clusters with a few fixed seeds and all scenes, also with each guard off"
+	@echo "  make test-linearizability  check histories at the Postgres port with Porcupine, under faults and with each guard off"
 	@echo "  make test-ecosystem     test the console, examples, client libraries, Kafka and poolers, compare with Redis 7.0, and check"
 	@echo "                          the performance gates (needs root; installs Chromium, Node, Go, PgBouncer, valgrind)"
 	@echo "  make test-adapters      build, lint and test the adapters for Python, Node and Go (needs PostgreSQL 14 or later)"
@@ -137,6 +138,12 @@ test-deploy:
 	deploy/monitoring/test
 	deploy/packages/test chart
 	deploy/packages/test licenses
+
+# FOREBAY_ROUNDS=30 is the long run. Each wait of the tests has its own time limit.
+test-linearizability: build-tests
+	redis-tests/scripts/setup linearizability
+	PATH="$$PATH:$(TARGET)/clients/go/bin" FOREBAY_BIN="$(abspath $(or $(BINARY),$(FOREBAY_BIN),$(TARGET)/debug/forebay))" \
+		go test -C redis-tests/linearizability -count 1 -timeout 0 -v -run "$(ONLY)"
 
 # With all 16,384 slots, because that needs no build of its own.
 test-simulator: build-tests

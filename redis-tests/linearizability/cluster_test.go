@@ -1,0 +1,175 @@
+package linearizability
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+const nodeCount = 3
+
+// A cluster is three nodes in front of their own Postgres.
+type cluster struct {
+	t        *testing.T
+	postgres *postgres
+	nodes    []*node
+	// The ids of all registers so far are below this one.
+	nextRegister int
+}
+
+type node struct {
+	*process
+	port
+	resp, http, peer string
+}
+
+// A port is the Postgres port of a node or a sidecar.
+type port struct {
+	sql, metrics string
+}
+
+// The counters of a port.
+type counters struct {
+	hits, relayed, barriers, lateReads, unconfirmed int
+}
+
+func startCluster(t *testing.T, flags ...string) *cluster {
+	c := &cluster{t: t, postgres: startPostgres(t)}
+	for range nodeCount {
+		own := port{sql: freePort(t), metrics: freePort(t)}
+		c.nodes = append(c.nodes, &node{port: own, resp: freePort(t), http: freePort(t), peer: freePort(t)})
+	}
+	for number, n := range c.nodes {
+		args := []string{binary(t), "--bind", "127.0.0.1", "--port", n.resp, "--http-port", n.http,
+			"--peer-port", n.peer, "--raft-port", freePort(t), "--direct-port", freePort(t),
+			"--metrics-port", n.metrics, "--postgres-port", n.sql, "--postgres-bind", "127.0.0.1",
+			"--data-dir", t.TempDir(), "--bootstrap-expect", fmt.Sprint(nodeCount), "--queries",
+			"--threads", "1", "--origin", databaseURL(c.postgres.port), "--enable-debug-command", "yes",
+			// The audit would repair a stale entry, and a busy machine must not count as an outage.
+			"--audit-interval", "off", "--origin-load-timeout", "10s", "--node-timeout", "4s"}
+		for _, other := range c.nodes {
+			if other != n {
+				args = append(args, "--join", loopback(other.peer))
+			}
+		}
+		n.process = newProcess(t, fmt.Sprint("node-", number), append(args, flags...)...)
+		n.start()
+	}
+	for _, n := range c.nodes {
+		n.awaitReady()
+	}
+	return c
+}
+
+// startSidecar starts a sidecar that knows all nodes, and lives as long as t.
+func (c *cluster) startSidecar(t *testing.T, name string) port {
+	p := port{sql: freePort(t), metrics: freePort(t)}
+	args := []string{binary(t), "sidecar", "--origin", databaseURL(c.postgres.port), "--bind", "127.0.0.1",
+		"--postgres-bind", "127.0.0.1", "--postgres-port", p.sql, "--metrics-port", p.metrics}
+	for _, n := range c.nodes {
+		args = append(args, "--cache", "redis://"+loopback(n.resp))
+	}
+	newProcess(t, name, args...).start()
+	eventually(t, name+" can use the cache", func() bool {
+		metrics, _ := get(p.metrics, "/metrics")
+		return strings.Contains(metrics, "\nforebay_port_cache_up 1")
+	})
+	return p
+}
+
+// newRegisters adds the rows for a history. They hold 0, and no node has cached them.
+func (c *cluster) newRegisters() *history {
+	first := c.nextRegister
+	c.nextRegister += registerCount
+	c.postgres.exec("INSERT INTO registers SELECT generate_series($1::int, $2::int), 0", first, c.nextRegister-1)
+	return newHistory(first)
+}
+
+func (c *cluster) setGuard(name string, isOn bool) {
+	for _, n := range c.nodes {
+		n.debug("GUARD " + name + map[bool]string{false: " 0", true: " 1"}[isOn])
+	}
+}
+
+// feed runs `forebay feed pause` or `forebay feed resume`.
+func (c *cluster) feed(action string) {
+	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
+	defer cancel()
+	command := exec.CommandContext(ctx, binary(c.t), "feed", action, "--node", loopback(c.nodes[0].peer))
+	if output, err := command.CombinedOutput(); err != nil {
+		c.t.Fatalf("feed %s: %v\n%s", action, err, output)
+	}
+}
+
+// awaitReady also lets reads wait a second for a barrier, so that a busy machine has hits.
+func (n *node) awaitReady() {
+	eventually(n.t, "the node is ready", func() bool {
+		_, err := get(n.http, "/ready")
+		return err == nil
+	})
+	n.debug("LEARN-AT-FIRST-SIGHT")
+}
+
+func (n *node) debug(subcommand string) {
+	connection, err := net.Dial("tcp", loopback(n.resp))
+	must(n.t, err)
+	defer connection.Close()
+	fmt.Fprintf(connection, "DEBUG %s\r\n", subcommand)
+	if reply, err := bufio.NewReader(connection).ReadString('\n'); reply != "+OK\r\n" {
+		n.t.Fatalf("DEBUG %s: %q, %v", subcommand, reply, err)
+	}
+}
+
+func (p port) counters() (counters, error) {
+	var c counters
+	metrics, err := get(p.metrics, "/metrics")
+	if err != nil {
+		return c, err
+	}
+	for name, counter := range map[string]*int{"hits": &c.hits, "relayed": &c.relayed,
+		"barriers": &c.barriers, "late_reads": &c.lateReads, "unconfirmed_commits": &c.unconfirmed} {
+		_, rest, _ := strings.Cut(metrics, "\nforebay_port_"+name+"_total ")
+		value, _, _ := strings.Cut(rest, "\n")
+		if *counter, err = strconv.Atoi(value); err != nil {
+			return c, fmt.Errorf("the metric of %s: %w", name, err)
+		}
+	}
+	return c, nil
+}
+
+func (p port) mustCount(t *testing.T) counters {
+	t.Helper()
+	c, err := p.counters()
+	must(t, err)
+	return c
+}
+
+func get(port, path string) (string, error) {
+	client := http.Client{Timeout: timeout}
+	response, err := client.Get("http://" + loopback(port) + path)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if response.StatusCode != http.StatusOK {
+		return "", fmt.Errorf("%s: %s", path, response.Status)
+	}
+	return string(body), err
+}
+
+func binary(t *testing.T) string {
+	path, err := filepath.Abs(cmp.Or(os.Getenv("FOREBAY_BIN"), "../../target/debug/forebay"))
+	must(t, err)
+	return path
+}
