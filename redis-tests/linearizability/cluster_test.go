@@ -71,19 +71,19 @@ func startCluster(t *testing.T, flags ...string) *cluster {
 	return c
 }
 
-// startSidecar starts a sidecar that knows all nodes, and lives as long as t.
-func (c *cluster) startSidecar(t *testing.T, name string) port {
+// startSidecar starts a sidecar that lives as long as t. It knows the given nodes, or all.
+func (c *cluster) startSidecar(t *testing.T, name string, nodes ...*node) port {
+	if nodes == nil {
+		nodes = c.nodes
+	}
 	p := port{sql: freePort(t), metrics: freePort(t)}
 	args := []string{binary(t), "sidecar", "--origin", databaseURL(c.postgres.port), "--bind", "127.0.0.1",
 		"--postgres-bind", "127.0.0.1", "--postgres-port", p.sql, "--metrics-port", p.metrics}
-	for _, n := range c.nodes {
+	for _, n := range nodes {
 		args = append(args, "--cache", "redis://"+loopback(n.resp))
 	}
 	newProcess(t, name, args...).start()
-	eventually(t, name+" can use the cache", func() bool {
-		metrics, _ := get(p.metrics, "/metrics")
-		return strings.Contains(metrics, "\nforebay_port_cache_up 1")
-	})
+	eventually(t, name+" can use the cache", p.hasCache)
 	return p
 }
 
@@ -128,6 +128,23 @@ func (n *node) debug(subcommand string) {
 	if reply, err := bufio.NewReader(connection).ReadString('\n'); reply != "+OK\r\n" {
 		n.t.Fatalf("DEBUG %s: %q, %v", subcommand, reply, err)
 	}
+}
+
+// awaitSettled returns when all slots have their owners and replicas.
+func (n *node) awaitSettled() {
+	eventually(n.t, "the cluster has settled", func() bool {
+		connection, err := net.Dial("tcp", loopback(n.resp))
+		must(n.t, err)
+		defer connection.Close()
+		fmt.Fprint(connection, "INFO cluster\r\nQUIT\r\n")
+		info, _ := io.ReadAll(connection)
+		return strings.Contains(string(info), "cluster_settled:1")
+	})
+}
+
+func (p port) hasCache() bool {
+	metrics, _ := get(p.metrics, "/metrics")
+	return strings.Contains(metrics, "\nforebay_port_cache_up 1")
 }
 
 func (p port) counters() (counters, error) {

@@ -64,15 +64,12 @@ type workload struct {
 }
 
 func TestHistoriesAreLinearizable(t *testing.T) {
-	// Three rounds kill each node once.
-	rounds, err := strconv.Atoi(cmp.Or(os.Getenv("FOREBAY_ROUNDS"), "3"))
-	must(t, err)
 	for _, scenario := range scenarios {
 		t.Run(scenario.name, func(t *testing.T) {
 			w := startWorkload(t, startCluster(t), scenario.readsAtNode)
 			// A history that ends in a timeout is checked, too.
 			defer w.check()
-			for number := range rounds {
+			for number := range rounds(t) {
 				w.isMixed.Store(number%2 == 1)
 				w.awaitHits()
 				scenario.round(w, number)
@@ -81,6 +78,13 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 			w.awaitHits()
 		})
 	}
+}
+
+// rounds is by default enough to pick each node once.
+func rounds(t *testing.T) int {
+	count, err := strconv.Atoi(cmp.Or(os.Getenv("FOREBAY_ROUNDS"), fmt.Sprint(nodeCount)))
+	must(t, err)
+	return count
 }
 
 func startWorkload(t *testing.T, c *cluster, readsAtNode bool) *workload {

@@ -79,7 +79,7 @@ func newStage(t *testing.T, c *cluster) *stage {
 	must(t, s.witness.read(cachedRead, warm))
 	_, err := s.witness.connection.Exec(t.Context(), "LISTEN written")
 	must(t, err)
-	s.awaitPlainHits()
+	s.awaitPlainHits(s.reader, warm)
 	return s
 }
 
@@ -90,15 +90,15 @@ func (s *stage) connect(id int, p port) *client {
 	return c
 }
 
-// awaitPlainHits returns when the warm register is cached, and its reads need no barrier.
-func (s *stage) awaitPlainHits() {
+// awaitPlainHits returns when the register is cached, and its reads need no barrier.
+func (s *stage) awaitPlainHits(reader *client, register int) {
 	const reads = 5
 	eventually(s.t, "reads hit without a barrier", func() bool {
-		before := s.reader.port.mustCount(s.t)
+		before := reader.port.mustCount(s.t)
 		for range reads {
-			must(s.t, s.reader.read(cachedRead, warm))
+			must(s.t, reader.read(cachedRead, register))
 		}
-		after := s.reader.port.mustCount(s.t)
+		after := reader.port.mustCount(s.t)
 		return after.hits == before.hits+reads && after.barriers == before.barriers
 	})
 }
