@@ -51,9 +51,7 @@ func atEachNode(t *testing.T, schedule func(s *stage, victim, other *node)) {
 	c := startCluster(t, "--feed-down-ttl", "10m")
 	for number := range rounds(t) {
 		t.Run(fmt.Sprint("round_", number), func(t *testing.T) {
-			for _, n := range c.nodes {
-				n.awaitSettled()
-			}
+			c.awaitSettled()
 			s := &stage{t: t, cluster: c, history: c.newRegisters()}
 			schedule(s, c.nodes[number%nodeCount], c.nodes[(number+1)%nodeCount])
 			s.history.expect(t, porcupine.Ok)

@@ -68,6 +68,7 @@ func startCluster(t *testing.T, flags ...string) *cluster {
 	for _, n := range c.nodes {
 		n.awaitReady()
 	}
+	c.awaitSettled()
 	return c
 }
 
@@ -93,6 +94,12 @@ func (c *cluster) newRegisters() *history {
 	c.nextRegister += registerCount
 	c.postgres.exec("INSERT INTO registers SELECT generate_series($1::int, $2::int), 0", first, c.nextRegister-1)
 	return newHistory(first)
+}
+
+func (c *cluster) awaitSettled() {
+	for _, n := range c.nodes {
+		n.awaitSettled()
+	}
 }
 
 func (c *cluster) setGuard(name string, isOn bool) {
