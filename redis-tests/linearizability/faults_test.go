@@ -209,11 +209,28 @@ func (w *workload) loadInBulk(int) {
 }
 
 func (w *workload) holdFeed(int) {
-	w.note("holding the feed")
-	release := w.cluster.postgres.holdFeed()
+	release := w.holdFeedWhenWarm()
 	w.awaitCommits()
 	w.note("releasing it")
 	release()
+}
+
+// holdFeedWhenWarm first lets the readers cache all registers, unless the round is mixed. A load
+// ahead of the held feed would be a sign, and send all later reads to Postgres.
+func (w *workload) holdFeedWhenWarm() (release func()) {
+	const quietHits = 10 * registerCount
+	w.permits.Store(0)
+	defer w.permits.Store(math.MaxInt64)
+	since := w.readers.mustCount(w.t)
+	eventually(w.t, "reads hit without a barrier", func() bool {
+		now := w.readers.mustCount(w.t)
+		if now.barriers != since.barriers || now.relayed != since.relayed {
+			since = now
+		}
+		return w.isMixed.Load() || now.hits >= since.hits+quietHits
+	})
+	w.note("holding the feed")
+	return w.cluster.postgres.holdFeed()
 }
 
 func (w *workload) pauseFeed(int) {
@@ -227,8 +244,7 @@ func (w *workload) pauseFeed(int) {
 // killNodeWithHeldFeed restarts a node during a bypass, which the new process has not been told of.
 func (w *workload) killNodeWithHeldFeed(round int) {
 	victim := w.cluster.nodes[round%nodeCount]
-	w.note("holding the feed")
-	release := w.cluster.postgres.holdFeed()
+	release := w.holdFeedWhenWarm()
 	w.awaitCommits()
 	w.note("killing and restarting node %d", round%nodeCount)
 	victim.stop()
