@@ -163,7 +163,7 @@ test-miri:
 
 SEED := $(or $(SEED),$(shell date +%s))
 LONG = test-seeds test-ignored test-upgrade test-migration test-databases test-applications test-clients test-upstream \
-	test-all-drivers test-orms test-packages test-kubernetes test-containers show-cloudmap test-guards test-miri fuzz
+	test-all-drivers test-linearizability test-orms test-packages test-kubernetes test-containers show-cloudmap test-guards test-miri fuzz
 test-long:
 	FOREBAY_SEED=$(SEED) $(MAKE) --keep-going SEED=$(SEED) $(LONG)
 

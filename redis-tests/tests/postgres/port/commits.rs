@@ -63,7 +63,8 @@ fn a_commit_behind_a_bulk_load_is_visible_to_redis_clients_and_costs_no_entry() 
         invalidated_by = "auto""#;
     let database = Database::start_with(&format!("{ITEMS} CREATE TABLE events (id int)"), &[("wal_level", "logical")]);
     let [number] = free_ports();
-    let node = Forebay::with_database(&database, groups, &["--postgres-port", &number.to_string(), "--feed-down-ttl", "10m"]);
+    let node =
+        Forebay::with_database(&database, groups, &["--postgres-port", &number.to_string(), "--feed-down-ttl", "10m"]);
     let port = Port { number, metrics: node.ports().metrics };
     node.await_feed("wal");
     let (mut redis, mut writer, mut reader) = (node.connect(), port.connect(), port.connect());

@@ -42,7 +42,10 @@ impl Cache {
             skips_commit_waits: lacks(Guard::CommitWaits),
             ignores_signs: lacks(Guard::Signs),
             ignores_positions: lacks(Guard::Positions),
-            ignores_lifetime: lacks(Guard::Bypass),
+            // The lifetime of a barrier would soon hide the lack of any other guard.
+            ignores_lifetime: [Guard::CommitWaits, Guard::Bypass, Guard::Signs, Guard::Positions]
+                .into_iter()
+                .any(lacks),
         };
         Ok(ClusterFacts { database, switches })
     }
