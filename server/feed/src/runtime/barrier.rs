@@ -158,7 +158,7 @@ mod tests {
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
         let begun = requests.next().await;
         assert!(poll!(&mut late).is_pending());
-        barriers.pass(requests.answer(begun, None));
+        barriers.pass(requests.answer(begun, 0, None));
         assert_eq!((first.await, second.await), (Ok(()), Ok(())));
         assert!(poll!(&mut late).is_pending());
         assert_eq!(requests.next().await, begun + 1);

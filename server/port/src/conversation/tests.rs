@@ -78,7 +78,7 @@ fn conversation() -> Conversation {
     let (identity, hazards, switches) = Default::default();
     shared.facts.assume(Knowledge { identity, epoch: 1, hazards, hazards_serial: 1, switches });
     let parameters = [b"standard_conforming_strings\0on\0".to_vec(), b"client_encoding\0UTF8\0".to_vec()];
-    Conversation::new(Arc::new(shared), Session::new([0; 32], 1), true, &parameters)
+    Conversation::new(Arc::new(shared), Session::new([0; 32], 1), b"app", true, &parameters)
 }
 
 fn body() -> impl Strategy<Value = Vec<u8>> {
