@@ -61,7 +61,7 @@ def postgres(name: str, schema: Path) -> Iterator[Database]:
             server.wait_until(lambda: "ready to accept connections" in server.log())
             call("createdb", name)
             call("psql", "--no-psqlrc", "--set=ON_ERROR_STOP=1", "--file", schema)
-            url = f"postgres:///{name}?host={quote(str(folder))}"
+            url = f"postgres:///{name}?host={quote(str(folder))}&port={variables['PGPORT']}"
             yield Database(f"{url}&user=postgres&password={password}", url, variables)
 
 
