@@ -70,7 +70,7 @@ class Route:
         self.processes = [stack.enter_context(WebProcess(application, environment)) for _ in range(PROCESSES)]
         # The first request loads the application's code, which is no cost of a cache.
         for process in self.processes:
-            if process.send(Request("/first-request")).status != 404:
+            if process.send(Request("/first-request/")).status != 404:
                 raise RuntimeError(f"the application has failed:\n{process.end_of_log()}")
 
     def start_cache(self, stack: ExitStack, application: Application) -> dict[str, str]:
