@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
-from .scenes import COPY_SCENE, DRIVER_SCENE, ORM_SCENE, Step
+from .scenes import COPY_SCENE, DRIVER_SCENE, ORM_SCENE, Source, Step
 from .servers import WAIT_LIMIT_SECONDS, environment_without_settings, postgres_program
 
 SOURCES = Path(__file__).parent.parent / "programs"
@@ -79,6 +79,13 @@ def without(scene: list[Step], *types: str) -> list[Step]:
     return [step for step in scene if not any(field.partition(":")[0] in types for field in step.request[2:])]
 
 
+def untyped_bytes(scene: list[Step]) -> list[Step]:
+    """The port relays a binary parameter without a type, so only its result is compared."""
+    cached = without(scene, "bytes")
+    others = [replace(step, source=Source.POSTGRES) for step in scene if step not in cached]
+    return cached + others
+
+
 def python(name: str, *arguments: str) -> list[str | Path]:
     return [sys.executable, SOURCES / "python" / name, *arguments]
 
@@ -110,7 +117,10 @@ PROGRAMS = {
         f"sqlalchemy-{mode}": Program(python("with_sqlalchemy.py", mode), ORM_SCENE)
         for mode in ("psycopg", "psycopg2", "psycopg_async", "asyncpg")
     },
-    **{f"node-postgres-{mode}": node("node_postgres.mjs", mode, WITH_COPY) for mode in ("unprepared", "prepared")},
+    **{
+        f"node-postgres-{mode}": node("node_postgres.mjs", mode, untyped_bytes(WITH_COPY))
+        for mode in ("unprepared", "prepared")
+    },
     **{f"postgres.js-{mode}": node("postgres_js.mjs", mode, WITH_COPY) for mode in ("prepared", "unprepared")},
     **{name: long(node("orms.mjs", name, ORM_SCENE)) for name in ("knex", "drizzle", "typeorm", "sequelize")},
     "prisma": long(replace(node("orms.mjs", "prisma", ORM_SCENE), directory=CLIENTS / "drivers-prisma")),
@@ -132,8 +142,12 @@ PROGRAMS = {
         for mode in ("prepared", "unprepared")
     },
     **{
-        f"pdo-{mode}": long(Program(["php", SOURCES / "php/pdo.php", mode], WITH_COPY, "?"))
-        for mode in ("prepared", "unprepared", "emulated")
+        f"pdo-{mode}": long(Program(["php", SOURCES / "php/pdo.php", mode], scene, "?"))
+        for mode, scene in {
+            "prepared": WITH_COPY,
+            "unprepared": untyped_bytes(WITH_COPY),
+            "emulated": WITH_COPY,
+        }.items()
     },
     # The workspace builds sqlx without the crates for these types.
     "sqlx": long(Program([TARGET / "debug/with-sqlx"], without(WITH_COPY, "decimal", "uuid", "date", "time"))),

@@ -1,7 +1,8 @@
 //! Follows the messages of one connection in both directions, and passes them on. It has no I/O.
 //!
 //! **Invariant.** *The port answers a read itself only while the connection is quiet:* Postgres has
-//! answered all earlier requests, and the client has ended the last of them with a `Sync`.
+//! answered all earlier requests, and the client has ended the last of them with a `Sync`, or has only
+//! prepared statements since then.
 //!
 //! Each request that Postgres answers leaves an [`Expected`] entry in a queue, and each reply belongs to
 //! the first entry. A reply that fits no entry makes the conversation *lost*. From then on, it only passes
@@ -60,6 +61,8 @@ pub(crate) struct Conversation {
     is_reply_muted: bool,
     /// True if a request of the extended protocol has had no `Sync` yet.
     is_unsynced: bool,
+    /// True if the requests since the last `Sync` have bound or run a statement.
+    has_run: bool,
     /// True while Postgres ignores requests until the next `Sync`, after an error.
     is_skipping: bool,
     /// True while Postgres ignores `Sync`, during `COPY … FROM STDIN`.
@@ -105,7 +108,7 @@ enum Sender {
     Client,
     /// The port repeats a request that it has answered itself. The client gets only an error.
     Replay,
-    /// The port sends it in a batch of its own. The client gets only a fatal error.
+    /// The port needs it for itself. The client gets only an error that ends its session or its batch.
     Probe,
 }
 
@@ -144,6 +147,7 @@ impl Conversation {
             reply_left: 0,
             is_reply_muted: false,
             is_unsynced: false,
+            has_run: false,
             is_skipping: false,
             is_copying: false,
             is_lost: false,
@@ -158,13 +162,14 @@ impl Conversation {
 
     #[inline]
     pub(crate) fn is_quiet(&self) -> bool {
-        self.expected.is_empty() && self.request_left == 0 && self.reply_left == 0 && !self.is_unsynced && !self.is_lost
+        let is_answered = self.expected.is_empty() && self.request_left == 0 && self.reply_left == 0;
+        is_answered && !(self.is_unsynced && self.has_run) && !self.is_skipping && !self.is_lost
     }
 
     /// True if no transaction is open or about to begin.
     #[inline]
     pub(crate) fn is_between_transactions(&self) -> bool {
-        self.is_quiet() && self.session.is_idle()
+        self.is_quiet() && !self.is_unsynced && self.session.is_idle()
     }
 
     /// True if the next reply belongs to a probe.
@@ -179,7 +184,7 @@ impl Conversation {
 
     /// Asks Postgres for the facts of the session. The conversation must be quiet.
     pub(crate) fn probe(&mut self, to_server: &mut BytesMut) {
-        let messages: [(Request, u8, &[&[u8]]); 7] = [
+        let messages: [(Request, u8, &[&[u8]]); 6] = [
             // A probe that was cancelled has left its statement behind.
             (Request::Close, b'C', &[b"S", PROBE]),
             (Request::Parse, b'P', &[PROBE, SessionFacts::query().as_bytes(), &[0; 3]]),
@@ -187,12 +192,20 @@ impl Conversation {
             (Request::Execute, b'E', &[PROBE, &[0; 4]]),
             (Request::Close, b'C', &[b"P", PROBE]),
             (Request::Close, b'C', &[b"S", PROBE]),
-            (Request::Sync, b'S', &[]),
         ];
         for (request, tag, parts) in messages {
             message::put(to_server, tag, parts);
             self.expected.push_back(Expected { sender: Sender::Probe, ..Expected::of(request) });
         }
+        // After a `Sync`, a pooler would give the client's `Bind` to another session than its `Parse`.
+        if self.is_unsynced { message::put(to_server, b'H', &[]) } else { self.sync(to_server) }
+    }
+
+    /// Sends a `Sync` whose reply the client does not get.
+    fn sync(&mut self, to_server: &mut BytesMut) {
+        message::put(to_server, b'S', &[]);
+        self.expected.push_back(Expected { sender: Sender::Probe, ..Expected::of(Request::Sync) });
+        (self.is_unsynced, self.has_run) = (false, false);
     }
 
     #[cold]

@@ -1,7 +1,9 @@
 //! Any sequence of messages gets the same bytes through the port as from Postgres.
 
+use forebay_redis_tests::learned::LEARNING_TIME;
 use forebay_redis_tests::port::Stage;
 use forebay_redis_tests::port::client::{Client, Replies, Request};
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::sizes;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -109,6 +111,24 @@ fn any_message(request: Request, random: &mut StdRng) -> Request {
         5 => request.message(b'H', &[]),
         _ => request.execute(portal, random.random_range(0..3)),
     }
+}
+
+#[test]
+fn a_read_hits_after_a_parse_without_a_sync() {
+    let stage = Stage::start(ITEMS);
+    let (mut client, mut direct) = (stage.port.connect(), stage.direct());
+    let run = |client: &mut Client| {
+        client.send(&Request::default().parse("", READS[0], &[]).describe(b'S', "").message(b'H', &[]).bytes);
+        let described = [(); 3].map(|()| client.receive());
+        (described, client.exchange(&Request::default().bind("", "", &[Some(b"1")], [0, 0]).execute("", 0).sync()))
+    };
+    let has_hits = || {
+        assert_eq!(run(&mut client), run(&mut direct));
+        stage.port.hits() > 3
+    };
+    assert!(eventually(LEARNING_TIME, has_hits));
+    // Postgres has got the client's `Sync`, and so has released the lock of its `Parse`.
+    direct.sql("BEGIN; LOCK items; COMMIT");
 }
 
 #[test]

@@ -185,8 +185,8 @@ impl Connection {
                     self.shared.note_sign(true);
                 }
                 self.shared.counters.hits.fetch_add(1, Relaxed);
-                let (input, output) = (&mut self.client.input, &mut self.client.output);
-                self.conversation.answered(request, (result, &variant.profile), input, output);
+                let (input, outputs) = (&mut self.client.input, [&mut self.client.output, &mut self.server.output]);
+                self.conversation.answered(request, (result, &variant.profile), input, outputs);
             }
             Some(_) => self.conversation.decline(request, verified.is_none().then_some(variant)),
             None => {

@@ -110,7 +110,7 @@ impl Conversation {
         read: ReadRequest,
         (result, profile): (WireResult<'_>, &Profile),
         input: &mut BytesMut,
-        out: &mut BytesMut,
+        [out, to_server]: [&mut BytesMut; 2],
     ) {
         let extended = read.extended.as_ref();
         if extended.is_some_and(|it| it.parse.is_some()) {
@@ -143,6 +143,9 @@ impl Conversation {
         let length = read.length;
         self.note_owed(read, input);
         input.advance(length);
+        if self.is_unsynced {
+            self.sync(to_server);
+        }
     }
 
     /// Notes how Postgres' unnamed statement and portal now differ from the client's.

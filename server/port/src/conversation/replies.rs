@@ -73,8 +73,9 @@ impl Conversation {
                     self.lose();
                     return self.note_reply(tag, body, length, findings);
                 }
-                // A failed probe is no concern of the client, unless the session ends.
-                return sender == Sender::Client || tag == b'E' && (sender == Sender::Replay || !is_only_error(body));
+                // A failed probe is no concern of the client, unless it ends its session or its batch.
+                let concerns_client = sender == Sender::Replay || self.is_skipping;
+                return sender == Sender::Client || tag == b'E' && (concerns_client || !is_only_error(body));
             }
         }
         true

@@ -88,7 +88,7 @@ impl Conversation {
         let expected = match tag {
             b'S' if self.is_copying => return Some(()),
             b'S' => {
-                (self.is_unsynced, self.is_skipping) = (false, false);
+                (self.is_unsynced, self.has_run, self.is_skipping) = (false, false, false);
                 Expected::of(Request::Sync)
             }
             _ if self.is_skipping => return Some(()),
@@ -119,6 +119,7 @@ impl Conversation {
             _ => return Some(()),
         };
         self.is_unsynced |= matches!(tag, b'P' | b'B' | b'D' | b'E' | b'C');
+        self.has_run |= self.is_unsynced && matches!(tag, b'B' | b'E' | b'Q' | b'F');
         self.expected.push_back(expected);
         Some(())
     }
@@ -132,7 +133,7 @@ impl Conversation {
             b'C' => Request::Close,
             _ => Request::Execute,
         };
-        (self.names, self.is_unsynced) = (Names::default(), true);
+        (self.names, self.is_unsynced, self.has_run) = (Names::default(), true, true);
         self.expected.push_back(Expected { statement: Some(Statement::unknown()), ..Expected::of(request) });
     }
 
@@ -192,8 +193,7 @@ impl Conversation {
         let needs_sync = matches!(owed, Owed::Messages(_)) && self.session.is_idle() && !uses_it;
         self.replay(b'S', owed, to_server);
         if needs_sync {
-            message::put(to_server, b'S', &[]);
-            self.expected.push_back(Expected::of(Request::Sync));
+            self.sync(to_server);
             for expected in &mut self.expected {
                 expected.sender = Sender::Probe;
             }
