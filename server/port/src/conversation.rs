@@ -163,7 +163,7 @@ impl Conversation {
     #[inline]
     pub(crate) fn is_quiet(&self) -> bool {
         let is_answered = self.expected.is_empty() && self.request_left == 0 && self.reply_left == 0;
-        is_answered && !(self.is_unsynced && self.has_run) && !self.is_skipping && !self.is_lost
+        is_answered && !self.has_run && !self.is_skipping && !self.is_lost
     }
 
     /// True if no transaction is open or about to begin.

@@ -174,7 +174,8 @@ impl Acceptor {
             let limit = if is_full { SURPLUS_TIMEOUT } else { LOGIN_TIMEOUT };
             let connection = closing.run_until_cancelled(Box::pin(tokio::time::timeout(limit, logging_in))).await?;
             connection.ok()??.serve(&closing).await;
-            Some(drop(place))
+            drop(place);
+            Some(())
         };
         self.connections.spawn_on(serving, &self.threads[self.next.fetch_add(1, Relaxed) % self.threads.len()]);
     }

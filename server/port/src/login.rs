@@ -51,8 +51,6 @@ pub(crate) struct Peer {
 #[derive(Default)]
 pub(crate) struct Hosts {
     preferred: AtomicUsize,
-    /// The logins in a row that have reached a standby.
-    standbys: AtomicUsize,
 }
 
 /// The reason why the port ends a login, as the SQLSTATE, the message and the hint of an error.
@@ -161,14 +159,9 @@ impl Hosts {
         self.preferred.load(Relaxed)
     }
 
-    /// False if the host is a standby, and another of the `count` hosts may be the primary.
-    fn accepts(&self, host: usize, count: usize, is_standby: bool) -> bool {
-        if !is_standby {
-            self.standbys.store(0, Relaxed);
-            return true;
-        }
+    /// Notes that one of the `count` hosts is a standby, so that the next login tries another one.
+    fn skip(&self, host: usize, count: usize) {
         self.preferred.store((host + 1) % count, Relaxed);
-        self.standbys.fetch_add(1, Relaxed) + 1 >= count
     }
 }
 
@@ -266,7 +259,9 @@ impl Login<'_> {
                 b'K' => welcome.key = body.to_vec(),
                 b'Z' => {
                     let is_standby = welcome.parameters.iter().any(|body| body == b"in_hot_standby\0on\0");
-                    if !shared.hosts.accepts(host, shared.upstream.hosts(), is_standby) {
+                    // A pool would keep such a connection, and its writes would fail after the failover.
+                    if is_standby && shared.upstream.hosts() > 1 {
+                        shared.hosts.skip(host, shared.upstream.hosts());
                         let text = "this host of --origin is a standby; the next connection goes to another one";
                         return Err(Some(Refusal("57P03", text.to_owned(), "Connect again.")));
                     }

@@ -166,19 +166,23 @@ pub(crate) fn with_port_args<T>(args: Args<'_>, is_of_node: bool, run: impl FnOn
 fn rows(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let (cache, key, is_of_port) = (&call.node.cache, &call.keys[0], !is_handle(call.arg(2)));
     if call.arg(2) != OF_NODE && !cache.opens_queries() {
-        return Ok(bypass(call.reply, &Bypass::for_long(OFF)));
+        bypass(call.reply, &Bypass::for_long(OFF));
+        return Ok(());
     }
     if !cache.answers_query(key.bytes()) {
         let word = |at| call.args.get(at).and_then(|word| str::from_utf8(word).ok());
         let offer = word(4).map(|sql| Offer { sql, refusal: word(5).filter(|reason| !reason.is_empty()) });
-        return Ok(bypass(call.reply, &cache.bypass(key.bytes(), offer)));
+        bypass(call.reply, &cache.bypass(key.bytes(), offer));
+        return Ok(());
     }
     if cache.freshness.bypass.is_on() {
         let reason = "the change feed is behind a commit".into();
-        return Ok(bypass(call.reply, &Bypass { reason, pause: Duration::from_millis(20) }));
+        bypass(call.reply, &Bypass { reason, pause: Duration::from_millis(20) });
+        return Ok(());
     }
     if is_of_port && call.args.len() > 3 {
-        return Ok(call.reply.ok());
+        call.reply.ok();
+        return Ok(());
     }
     let (value, mut digits) = (keyspace.read_string(key)?, Vec::new());
     let value = value.as_ref().map(|value| value.as_bytes(&mut digits));

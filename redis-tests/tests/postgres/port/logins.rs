@@ -97,3 +97,17 @@ fn a_request_before_the_end_of_the_login_never_runs() {
     assert_eq!(client.receive().map(|(tag, _)| tag), Some(b'R'));
     assert!(client.exchange(&Request::from(READ)).text().contains("needs a password first"));
 }
+
+#[test]
+fn with_several_hosts_no_login_stays_at_a_standby() {
+    let mut primary = Database::start(ITEMS);
+    let standby = primary.standby();
+    let origin = format!("postgres://127.0.0.1:{},127.0.0.1:{}/postgres", standby.port(), primary.port());
+    let sidecar = Sidecar::start(&origin, &NO_CACHE);
+    let is_refused = || psql(sidecar.port.number, "user=postgres").contains("is a standby");
+    assert_eq!([is_refused(), is_refused()], [true, false]);
+    primary.stop();
+    assert!((0..3).all(|_| is_refused()));
+    standby.sql("SELECT pg_promote()");
+    sidecar.port.connect().sql("DELETE FROM items");
+}

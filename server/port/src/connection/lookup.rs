@@ -54,11 +54,13 @@ impl Connection {
     pub(super) async fn answer(&mut self, request: ReadRequest) -> Result<(), InvalidLength> {
         let (statement, knowledge) = (Arc::clone(&request.statement), self.shared.facts.knowledge().clone());
         let (Some(read), Some(knowledge)) = (&statement.read, knowledge) else {
-            return Ok(self.conversation.decline(request, None));
+            self.conversation.decline(request, None);
+            return Ok(());
         };
         let session = self.fit_session(read, &knowledge).await?;
         let Some((variant, key)) = session.and_then(|session| self.key(&request, read, &session)) else {
-            return Ok(self.conversation.decline(request, None));
+            self.conversation.decline(request, None);
+            return Ok(());
         };
         let switches = knowledge.switches;
         if switches.learns_at_first_sight {
@@ -68,9 +70,11 @@ impl Connection {
         if !variant.is_cached.load(Relaxed) {
             self.shared.offer_later(&read.text, &variant, key);
         } else if is_verified && self.fetch(&variant, &key, switches).await {
-            return Ok(self.deliver(request, variant, switches));
+            self.deliver(request, variant, switches);
+            return Ok(());
         }
-        Ok(self.conversation.decline(request, (!is_verified).then_some(variant)))
+        self.conversation.decline(request, (!is_verified).then_some(variant));
+        Ok(())
     }
 
     /// The facts of the session, if the cache may answer it.

@@ -206,6 +206,7 @@ impl Conversation {
         });
         self.is_copying = end.is_none();
         self.is_unsynced |= self.is_copying && self.expected.front().is_some_and(|it| it.request == Request::Execute);
+        self.has_run |= self.is_unsynced;
     }
 
     #[cold]

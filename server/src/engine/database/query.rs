@@ -84,16 +84,19 @@ impl Engine {
                     serde_json::from_slice(args.get(2).unwrap_or_default()).map_err(|_| CommandError::Syntax)?;
                 let is_aside = migrations::step_aside(cache, request).await;
                 let unknown = CommandError::text("TRYAGAIN the feed leader has not stepped aside");
-                return Ok(reply.integer(is_aside.ok_or(unknown)?.into()));
+                reply.integer(is_aside.ok_or(unknown)?.into());
+                return Ok(());
             }
             PortRequest::Facts => {
                 let (known, is_urgent) = (args.get(2).unwrap_or_default(), args.get(3) == Some(b"NOW"));
                 let facts = cache.port_facts(known, is_urgent).await.map_err(error)?;
-                return Ok(reply.bulk(&serde_json::to_vec(&facts).unwrap_or_default()));
+                reply.bulk(&serde_json::to_vec(&facts).unwrap_or_default());
+                return Ok(());
             }
         };
         let position = self.conclude_sync(session, synced, deadline, reply).await?;
-        Ok(reply.integer(position as i64))
+        reply.integer(position as i64);
+        Ok(())
     }
 
     /// Runs `FOREBAY.QUERIES`.
