@@ -64,6 +64,8 @@ impl Followed {
         let deciding = async {
             while !self.is_covered(&name) && self.refusal(&name).is_none() {
                 self.barrier().await;
+                // A feed that is not following refuses a barrier without a wait, so its task would never run.
+                tokio::task::yield_now().await;
             }
         };
         tokio::time::timeout(TIMEOUT, deciding).await.expect("the feed decides");
