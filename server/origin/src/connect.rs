@@ -36,4 +36,4 @@ pub(crate) use reported::Reported;
 pub use upstream::{Hop, Upstream, UpstreamSocket};
 pub use url::{URL_FILE, without_password};
 pub(crate) use wire::texts;
-pub use wire::{Socket, Wire};
+pub use wire::{ByteStream, Wire};

@@ -47,10 +47,10 @@ use forebay_origin::Upstream;
 use tokio_rustls::TlsAcceptor;
 
 pub use cluster::facts::{ClusterFacts, PortSwitches};
-pub use cluster::remote::{NodeAddress, Remote};
+pub use cluster::remote::{CacheUrl, Remote};
 pub use cluster::{COMMAND, Link, Pending, Urgency};
 pub use freshness::BARRIER_LIFETIME;
-pub use listener::{Listeners, Port, thread_index};
+pub use listener::{PortListeners, Port, thread_index};
 
 /// The settings of a port.
 pub struct PortConfig {

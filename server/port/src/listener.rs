@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_origin::{Hop, Socket};
+use forebay_origin::{Hop, ByteStream};
 use forebay_tasks::Supervisor;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -39,7 +39,7 @@ thread_local! {
 }
 
 /// The listening sockets of a port. They must not block.
-pub struct Listeners {
+pub struct PortListeners {
     pub tcp: Vec<std::net::TcpListener>,
     pub unix: Option<std::os::unix::net::UnixListener>,
 }
@@ -72,7 +72,7 @@ pub fn thread_index() -> usize {
 impl Port {
     /// # Errors
     /// If the system cannot create a thread.
-    pub fn start(config: PortConfig, Listeners { tcp, unix }: Listeners) -> io::Result<Port> {
+    pub fn start(config: PortConfig, PortListeners { tcp, unix }: PortListeners) -> io::Result<Port> {
         let stopped = CancellationToken::new();
         let threads: Vec<_> =
             (0..config.threads).map(|index| start_thread(index, &stopped)).collect::<io::Result<_>>()?;
@@ -164,7 +164,7 @@ impl Acceptor {
     }
 
     /// `register` runs on the connection's thread.
-    fn serve<S: Socket + 'static>(&self, register: impl FnOnce() -> io::Result<S> + Send + 'static, peer: Peer) {
+    fn serve<S: ByteStream + 'static>(&self, register: impl FnOnce() -> io::Result<S> + Send + 'static, peer: Peer) {
         let place = Arc::clone(&self.places).try_acquire_owned();
         let is_full = place.is_err();
         let Ok(place) = place.or_else(|_| Arc::clone(&self.surplus).try_acquire_owned()) else { return };

@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Buf;
-use forebay_origin::{Hop, Socket, UpstreamSocket};
+use forebay_origin::{Hop, ByteStream, UpstreamSocket};
 use sha2::{Digest, Sha256};
 
 use crate::Shared;
@@ -82,7 +82,7 @@ struct Welcome {
 /// `None` if the connection has ended. With `is_full`, only a cancel request is served.
 pub(crate) async fn log_in(
     shared: &Arc<Shared>,
-    socket: Box<dyn Socket>,
+    socket: Box<dyn ByteStream>,
     peer: Peer,
     is_full: bool,
 ) -> Option<Connection> {

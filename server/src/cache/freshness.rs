@@ -81,7 +81,7 @@ pub use changed::{ReportedChange, apply};
 #[derive(Default)]
 pub struct Freshness {
     pub recent: RecentChanges,
-    pub bypass: bypass::Bypass,
+    pub bypass: bypass::BypassState,
     pub parts: parts::index::PartIndex,
     pub(super) watermarks: watermark::marks::Watermarks,
     pub audits: audit::results::Audits,

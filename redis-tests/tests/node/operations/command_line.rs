@@ -18,7 +18,7 @@ fn an_invalid_variable_of_a_parameter_only_warns_as_in_earlier_releases() {
 
 #[test]
 fn the_short_help_fits_on_a_screen_and_begins_with_examples() {
-    let commands = "node frontend check demo cluster queries groups feed import export backup restore";
+    let commands = "node frontend sidecar check demo cluster queries groups feed import export backup restore";
     for command in commands.split(' ').chain([""]) {
         let help = printed(&format!("{command} -h"));
         assert!(help.starts_with("Examples:\n  forebay "), "{help}");

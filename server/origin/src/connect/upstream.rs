@@ -11,7 +11,7 @@ use tokio::net::{TcpStream, UnixStream};
 use super::encryption::Tls;
 use super::parameters::{Host, Parameters};
 use super::tls::TlsFiles;
-use super::wire::{DialError, Socket, negotiate};
+use super::wire::{DialError, ByteStream, negotiate};
 use crate::session::SessionError;
 
 /// The time limit for each host, unless the URL has `connect_timeout`.
@@ -37,7 +37,7 @@ pub enum Hop {
 
 /// A socket on which nothing but the request for TLS was sent.
 pub struct UpstreamSocket {
-    pub socket: Box<dyn Socket>,
+    pub socket: Box<dyn ByteStream>,
     pub hop: Hop,
     pub is_encrypted: bool,
     /// The server's address.

@@ -33,13 +33,13 @@ const CLOSED: &str = "the server has closed the connection";
 const NOT_POSTGRES: &str = "the server does not answer as Postgres does";
 
 /// A TCP socket with or without TLS, or a Unix socket.
-pub trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> ByteStream for S {}
 
 /// An open socket.
 pub struct Wire {
-    pub(crate) socket: Box<dyn Socket>,
+    pub(crate) socket: Box<dyn ByteStream>,
     pub(super) is_encrypted: bool,
     /// True if any byte of a message has arrived.
     pub(super) has_received: bool,
@@ -72,7 +72,7 @@ impl Wire {
         Ok(Wire::new(socket, is_encrypted))
     }
 
-    fn new(socket: Box<dyn Socket>, is_encrypted: bool) -> Self {
+    fn new(socket: Box<dyn ByteStream>, is_encrypted: bool) -> Self {
         let largest_message = LARGEST_MESSAGE_AT_FIRST;
         Wire { socket, is_encrypted, has_received: false, input: BytesMut::new(), largest_message }
     }
@@ -83,7 +83,7 @@ impl Wire {
     }
 
     /// The socket, and the bytes that were read from it and belong to no returned message.
-    pub(super) fn into_parts(self) -> (Box<dyn Socket>, BytesMut) {
+    pub(super) fn into_parts(self) -> (Box<dyn ByteStream>, BytesMut) {
         (self.socket, self.input)
     }
 
@@ -210,12 +210,12 @@ impl From<io::Error> for DialError {
 
 /// Asks the server for TLS, unless that is off. Also returns true if the socket is encrypted.
 pub(super) async fn negotiate(
-    mut stream: impl Socket + 'static,
+    mut stream: impl ByteStream + 'static,
     name: &str,
     tls: Tls,
     verify: tls::Verify,
     files: &tls::TlsFiles,
-) -> Result<(Box<dyn Socket>, bool), DialError> {
+) -> Result<(Box<dyn ByteStream>, bool), DialError> {
     if tls == Tls::Off {
         return Ok((Box::new(stream), false));
     }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use forebay_origin::Socket;
+use forebay_origin::ByteStream;
 use forebay_resp::{Reply, ReplyHead};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ const MAX_REPLY: usize = 512 << 20;
 
 /// One URL of `--cache`.
 #[derive(Clone)]
-pub struct NodeAddress {
+pub struct CacheUrl {
     /// A name may resolve to several nodes.
     pub host: String,
     pub port: u16,
@@ -44,7 +44,7 @@ pub struct NodeAddress {
 
 /// The nodes that a sidecar can ask.
 pub struct Remote {
-    urls: Vec<NodeAddress>,
+    urls: Vec<CacheUrl>,
     /// The results of the last lookup, the preferred node first.
     nodes: Mutex<(Option<Instant>, Vec<Node>)>,
     /// The last check of a node, and its result. Waiting requests share it.
@@ -56,11 +56,11 @@ type Node = (SocketAddr, usize);
 
 struct RemoteLink {
     remote: Arc<Remote>,
-    connection: Option<(Node, Box<dyn Socket>)>,
+    connection: Option<(Node, Box<dyn ByteStream>)>,
 }
 
 impl Remote {
-    pub fn new(urls: Vec<NodeAddress>) -> Arc<Remote> {
+    pub fn new(urls: Vec<CacheUrl>) -> Arc<Remote> {
         Arc::new(Remote { urls, nodes: Mutex::default(), check: tokio::sync::Mutex::default() })
     }
 
@@ -74,7 +74,7 @@ impl Remote {
         if looked_up_at.is_some_and(|at| at.elapsed() < ADDRESS_LIFETIME) && !former.is_empty() {
             return Ok(former);
         }
-        let look_up = async |(index, url): (usize, &NodeAddress)| {
+        let look_up = async |(index, url): (usize, &CacheUrl)| {
             let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((url.host.as_str(), url.port)));
             Vec::from_iter(found.await.into_iter().flatten().flatten().map(|address| (address, index)))
         };
@@ -90,11 +90,11 @@ impl Remote {
         self.nodes.lock().1.sort_by_key(|known| *known == node);
     }
 
-    async fn connect(&self, (address, url): Node) -> io::Result<Box<dyn Socket>> {
+    async fn connect(&self, (address, url): Node) -> io::Result<Box<dyn ByteStream>> {
         #[expect(clippy::disallowed_methods, reason = "no simulation has a sidecar")]
         let (stream, url) = (TcpStream::connect(address).await?, &self.urls[url]);
         stream.set_nodelay(true)?;
-        let mut socket: Box<dyn Socket> = match &url.tls {
+        let mut socket: Box<dyn ByteStream> = match &url.tls {
             Some(tls) => {
                 let name = ServerName::try_from(url.host.clone()).map_err(io::Error::other)?;
                 Box::new(TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?)
@@ -169,7 +169,7 @@ impl RemoteLink {
     async fn try_node(
         &mut self,
         node: Node,
-        socket: Option<Box<dyn Socket>>,
+        socket: Option<Box<dyn ByteStream>>,
         request: &[&[u8]],
         reply: &mut Vec<u8>,
     ) -> io::Result<()> {
@@ -193,7 +193,7 @@ fn is_silence(error: &io::Error) -> bool {
 }
 
 /// Sends a request, and replaces `reply` by its reply.
-async fn exchange(socket: &mut Box<dyn Socket>, request: &[&[u8]], reply: &mut Vec<u8>) -> io::Result<()> {
+async fn exchange(socket: &mut Box<dyn ByteStream>, request: &[&[u8]], reply: &mut Vec<u8>) -> io::Result<()> {
     // A request has the form of a reply with strings.
     let mut encoded = Reply::new();
     encoded.bulk_array(request);

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use forebay_origin::Socket;
+use forebay_origin::ByteStream;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio_util::io::poll_read_buf;
 
@@ -27,7 +27,7 @@ const MAX_IDLE_BUFFER: usize = 256 << 10;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Side {
-    socket: Box<dyn Socket>,
+    socket: Box<dyn ByteStream>,
     pub(crate) input: BytesMut,
     pub(crate) output: BytesMut,
     /// True if the last read has filled the input.
@@ -41,7 +41,7 @@ pub(crate) struct Side {
 }
 
 impl Side {
-    pub(crate) fn new(socket: Box<dyn Socket>) -> Side {
+    pub(crate) fn new(socket: Box<dyn ByteStream>) -> Side {
         let (input, output) = Default::default();
         Side { socket, input, output, is_streaming: false, needs_flush: false, has_ended: false, is_broken: false }
     }

@@ -1,7 +1,7 @@
 //! A client's first messages, which have no tag: the requests for TLS, the startup message, or a cancel
 //! request. Nothing is read ahead, because bytes before the handshake must not count as encrypted.
 
-use forebay_origin::{Hop, Socket};
+use forebay_origin::{Hop, ByteStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Peer, Refusal};
@@ -30,9 +30,9 @@ pub(super) struct Startup {
 /// The socket, perhaps with TLS, and its startup message. `None` if the connection is over.
 pub(super) async fn read(
     shared: &Shared,
-    mut socket: Box<dyn Socket>,
+    mut socket: Box<dyn ByteStream>,
     peer: Peer,
-) -> Option<(Box<dyn Socket>, Result<Startup, Refusal>)> {
+) -> Option<(Box<dyn ByteStream>, Result<Startup, Refusal>)> {
     let (tls, mut is_encrypted) = (shared.tls.as_ref().filter(|_| peer.hop != Hop::Unix), false);
     for _ in 0..MAX_REQUESTS {
         let length = socket.read_u32().await.ok()?;

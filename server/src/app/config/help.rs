@@ -33,7 +33,7 @@ const BINARY: Page = Page {
         "forebay --origin postgres://db/shop --tables all  # then: GET users:42",
         "forebay --origin postgres://db/shop --postgres-port 7432",
     ],
-    settings: &[ORIGIN, POSTGRES_PORT, TABLES, GROUPS, MAXMEMORY, PORT, JOIN, CONFIG],
+    settings: &[ORIGIN, POSTGRES_PORT, TABLES, GROUPS, MAXMEMORY, PORT, JOIN],
 };
 
 const PAGES: &[Page] = &[

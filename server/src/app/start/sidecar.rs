@@ -9,7 +9,7 @@ use forebay_cluster::Listener;
 use forebay_migrate::ServerAddress;
 use forebay_migrate::command_line::ServerOptions;
 use forebay_origin::Diagnostic;
-use forebay_port::{NodeAddress, PortCounters, Remote};
+use forebay_port::{CacheUrl, PortCounters, Remote};
 use forebay_tasks::Tasks;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -54,13 +54,13 @@ pub(crate) async fn run(config: &Config, background: &Handle) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-fn nodes(config: &PostgresPortConfig) -> Result<Vec<NodeAddress>, StartError> {
+fn nodes(config: &PostgresPortConfig) -> Result<Vec<CacheUrl>, StartError> {
     let node = |url: &String| {
         let options =
             ServerOptions { url: url.clone(), password_file: None, ca_file: config.cache_ca.clone(), local: None };
         let ServerAddress { host, port, credentials, tls, .. } = ServerAddress::parse(&options)
             .map_err(|error| StartError::Diagnostics(vec![Diagnostic::unplaced("--cache", error.to_string(), "")]))?;
-        Ok(NodeAddress { host, port, credentials, tls })
+        Ok(CacheUrl { host, port, credentials, tls })
     };
     config.cache.iter().map(node).collect()
 }

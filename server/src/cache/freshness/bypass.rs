@@ -46,7 +46,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-pub struct Bypass {
+pub struct BypassState {
     is_on: AtomicBool,
     /// True while barriers take too long. A commit does not wait for one then.
     is_stalled: AtomicBool,
@@ -57,7 +57,7 @@ pub struct Bypass {
     requested: Notify,
 }
 
-impl Bypass {
+impl BypassState {
     #[inline]
     pub fn is_on(&self) -> bool {
         self.is_on.load(Acquire)
