@@ -1,5 +1,5 @@
-//! The cost of the Postgres port under pgbench: a relayed read compared with PgBouncer, and a hit compared
-//! with a GET. The routes take turns in each round.
+//! The cost of the Postgres port under pgbench: a relayed read compared with PgBouncer, and a hit
+//! compared with a GET. The routes take turns in each round.
 
 use std::process::Command;
 use std::time::Duration;

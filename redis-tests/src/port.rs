@@ -118,8 +118,8 @@ impl Stage {
         Stage { port: Port { number, metrics: node.ports().metrics }, node, database }
     }
 
-    /// From now on, a read waits until its query is cached or refused. So a read that Postgres answers
-    /// shows a refusal.
+    /// From now on, a read waits until its query is cached or refused. So a read that Postgres
+    /// answers shows a refusal.
     pub fn learn_at_first_sight(&self) {
         assert_eq!(self.node.connect().command("DEBUG LEARN-AT-FIRST-SIGHT"), Reply::ok());
     }

@@ -60,7 +60,8 @@ pub mod levels {
     pub const APPEND_ONLY_LOG: Release = Release::new(0, 15);
     /// Replicas that are behind catch up from a backlog, so owners may send their changes in batches.
     pub const BACKLOG: Release = Release::new(0, 15);
-    /// A learned query can have a role, settings and result formats, as those of the Postgres port do.
+    /// A learned query can have a role, settings and result formats, as those of the Postgres port
+    /// do.
     pub const POSTGRES_PORT: Release = Release::new(0, 16);
 }
 

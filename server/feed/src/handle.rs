@@ -98,7 +98,8 @@ impl FeedView {
         self.barriers.wait().await
     }
 
-    /// The [position](forebay_origin::Snapshot::position) up to which barriers have covered the commits.
+    /// The [position](forebay_origin::Snapshot::position) up to which barriers have covered the
+    /// commits.
     pub fn position(&self) -> u64 {
         self.barriers.position()
     }

@@ -31,7 +31,8 @@ pub struct ServerAddress {
 
 impl ServerAddress {
     /// # Errors
-    /// If the URL or a file is invalid. An error never shows the URL, because it may have a password.
+    /// If the URL or a file is invalid. An error never shows the URL, because it may have a
+    /// password.
     pub fn parse(options: &ServerOptions) -> Outcome<ServerAddress> {
         let invalid = || refused("the URL of a server is not valid", FORM);
         let (scheme, rest) = options.url.split_once("://").ok_or_else(invalid)?;

@@ -197,7 +197,8 @@ impl Endpoint {
         self.servers.lock().present().cloned()
     }
 
-    /// The settings of the primary's sessions, or of a standby if the URL has never led to a primary.
+    /// The settings of the primary's sessions, or of a standby if the URL has never led to a
+    /// primary.
     pub(crate) fn result_settings(&self) -> Option<Arc<ResultSettings>> {
         let of_primary = self.servers.lock().result_settings();
         of_primary.or_else(|| self.connector.postgres()?.settings_at_standby())

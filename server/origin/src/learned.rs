@@ -92,7 +92,8 @@ pub fn is_learned_name(group: &str) -> bool {
     group.starts_with(NAME_PREFIX)
 }
 
-/// The value of a key of `FOREBAY.QUERY`: one JSON array with the columns and the rows. Only its comma has a line end.
+/// The value of a key of `FOREBAY.QUERY`: one JSON array with the columns and the rows. Only its
+/// comma has a line end.
 pub(crate) fn join_result(columns: &str, rows: &[u8]) -> Vec<u8> {
     [b"[", columns.as_bytes(), b",\n", rows, b"]"].concat()
 }

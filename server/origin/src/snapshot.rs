@@ -84,7 +84,8 @@ impl Snapshot {
     }
 
     /// The number of transactions that had ended. Snapshots of one primary only ever gain
-    /// transactions. So a snapshot sees all that another one sees if its position is at least as high.
+    /// transactions. So a snapshot sees all that another one sees if its position is at least as
+    /// high.
     pub fn position(&self) -> u64 {
         self.xmax.0.saturating_sub(self.in_progress.len() as u64)
     }

@@ -1,7 +1,7 @@
 //! Cancel requests. A client sends one on a new connection, with the key from its login.
 //!
-//! The port relays it to the server of that login. If the client's read waits for the cache, Postgres has
-//! nothing to cancel yet. So the read goes to Postgres first.
+//! The port relays it to the server of that login. If the client's read waits for the cache,
+//! Postgres has nothing to cancel yet. So the read goes to Postgres first.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -74,7 +74,8 @@ impl Drop for Registration {
     }
 }
 
-/// Relays a whole cancel request. Returns when Postgres has closed its connection, as the client expects.
+/// Relays a whole cancel request. Returns when Postgres has closed its connection, as the client
+/// expects.
 pub(crate) async fn relay(shared: &Shared, request: &[u8], client: Hop) -> Option<()> {
     // Behind a load balancer, the connection may be one of another port.
     let target = shared.cancels.0.get(request.get(HEAD..)?).map(|target| Arc::clone(&target));

@@ -1,4 +1,5 @@
-//! The port's requests to the cluster. They are the subcommands of [`COMMAND`], at a node and at a sidecar.
+//! The port's requests to the cluster. They are the subcommands of [`COMMAND`], at a node and at a
+//! sidecar.
 //!
 //! | Request | Reply |
 //! |---|---|
@@ -9,7 +10,8 @@
 //! | `FACTS version mode` | the [`ClusterFacts`](facts::ClusterFacts) as JSON |
 //! | `ASIDE json` | 1 if the feed has stepped aside for an [`AsideRequest`](forebay_origin::AsideRequest), 0 if it need not |
 //!
-//! A *bypass* is that of `FOREBAY.QUERY`: four strings, of which the third is a pause in milliseconds.
+//! A *bypass* is that of `FOREBAY.QUERY`: four strings, of which the third is a pause in
+//! milliseconds.
 //!
 //! | module | content |
 //! |---|---|
@@ -41,9 +43,9 @@ pub type Pending<'a> = BoxFuture<'a, io::Result<()>>;
 
 /// A way to the cluster for one request at a time.
 pub trait Link: Send {
-    /// Sends a request, and appends its reply in RESP2. Returns `None` if the reply is complete, so that a
-    /// hit at a node neither awaits nor allocates. A link is not used again after a failure, or after its
-    /// future was dropped.
+    /// Sends a request, and appends its reply in RESP2. Returns `None` if the reply is complete, so
+    /// that a hit at a node neither awaits nor allocates. A link is not used again after a failure,
+    /// or after its future was dropped.
     fn call<'a>(&'a mut self, request: &'a [&'a [u8]], urgency: Urgency, reply: &'a mut Vec<u8>)
     -> Option<Pending<'a>>;
 }

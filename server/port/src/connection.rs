@@ -1,7 +1,7 @@
 //! Serves one client after its login: moves bytes between its two sockets, and waits for the cache.
 //!
-//! Both directions make progress independently, as they do on a direct connection. Each stops reading
-//! while its output is full, so a peer that does not read costs little memory.
+//! Both directions make progress independently, as they do on a direct connection. Each stops
+//! reading while its output is full, so a peer that does not read costs little memory.
 //!
 //! | module | content |
 //! |---|---|
@@ -61,7 +61,8 @@ impl Connection {
         }
     }
 
-    /// Returns when a peer has closed its socket. After `closing`, it also ends between two transactions.
+    /// Returns when a peer has closed its socket. After `closing`, it also ends between two
+    /// transactions.
     pub(crate) async fn serve(mut self, closing: &CancellationToken) {
         let (code, text) = match self.relay(closing).await {
             Err(InvalidLength) => ("08P01", "a message has an invalid length, or more than 1 GB"),
@@ -135,7 +136,8 @@ impl Connection {
         self.client.poll_write(context);
         self.server.poll_write(context);
         if self.client.has_ended {
-            // Postgres still runs the requests that it has, and the client may still read their replies.
+            // Postgres still runs the requests that it has, and the client may still read their
+            // replies.
             self.server.poll_shutdown(context);
         }
         let has_replies = !self.client.is_full() && self.server.poll_read(context);

@@ -1,12 +1,12 @@
 //! Follows the messages of one connection in both directions, and passes them on. It has no I/O.
 //!
 //! **Invariant.** *The port answers a read itself only while the connection is quiet:* Postgres has
-//! answered all earlier requests, and the client has ended the last of them with a `Sync`, or has only
-//! prepared statements since then.
+//! answered all earlier requests, and the client has ended the last of them with a `Sync`, or has
+//! only prepared statements since then.
 //!
-//! Each request that Postgres answers leaves an [`Expected`] entry in a queue, and each reply belongs to
-//! the first entry. A reply that fits no entry makes the conversation *lost*. From then on, it only passes
-//! bytes on, and counts every transaction as a write.
+//! Each request that Postgres answers leaves an [`Expected`] entry in a queue, and each reply
+//! belongs to the first entry. A reply that fits no entry makes the conversation *lost*. From then
+//! on, it only passes bytes on, and counts every transaction as a write.
 //!
 //! | module | content |
 //! |---|---|
@@ -108,7 +108,8 @@ enum Sender {
     Client,
     /// The port repeats a request that it has answered itself. The client gets only an error.
     Replay,
-    /// The port needs it for itself. The client gets only an error that ends its session or its batch.
+    /// The port needs it for itself. The client gets only an error that ends its session or its
+    /// batch.
     Probe,
 }
 
@@ -197,7 +198,8 @@ impl Conversation {
             message::put(to_server, tag, parts);
             self.expected.push_back(Expected { sender: Sender::Probe, ..Expected::of(request) });
         }
-        // After a `Sync`, a pooler would give the client's `Bind` to another session than its `Parse`.
+        // After a `Sync`, a pooler would give the client's `Bind` to another session than its
+        // `Parse`.
         if self.is_unsynced { message::put(to_server, b'H', &[]) } else { self.sync(to_server) }
     }
 

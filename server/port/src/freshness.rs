@@ -1,18 +1,19 @@
 //! Holds commits until they have taken effect, and keeps time from going back at this port.
 //!
-//! **Invariant.** *A read is answered from the cache only after a barrier that began after all signs which
-//! the port had passed on when the read arrived.*
+//! **Invariant.** *A read is answered from the cache only after a barrier that began after all
+//! signs which the port had passed on when the read arrived.*
 //!
-//! 1. A *sign* is anything from which a client may learn of a commit: rows, an error, a granted lock or a
-//!    notification. The port counts it before it sends it.
-//! 2. After a barrier, no entry lacks a commit that was visible when the barrier began. Each barrier
-//!    returns the *position* of that moment.
-//! 3. A cached result can be a sign, too, because its load may have seen a commit that the feed has not
-//!    reported yet. It has the position of its load, and counts unless a barrier has reached that.
-//! 4. One barrier runs at a time, and serves all reads that arrived before it began. A read that would
-//!    wait for more than a moment goes to Postgres.
-//! 5. A barrier lasts for [`BARRIER_LIFETIME`] from its start. A commit that cannot reach a node waits
-//!    for longer than that, so no port misses it, even at a node that was paused or cut off.
+//! 1. A *sign* is anything from which a client may learn of a commit: rows, an error, a granted
+//!    lock or a notification. The port counts it before it sends it.
+//! 2. After a barrier, no entry lacks a commit that was visible when the barrier began. Each
+//!    barrier returns the *position* of that moment.
+//! 3. A cached result can be a sign, too, because its load may have seen a commit that the feed has
+//!    not reported yet. It has the position of its load, and counts unless a barrier has reached
+//!    that.
+//! 4. One barrier runs at a time, and serves all reads that arrived before it began. A read that
+//!    would wait for more than a moment goes to Postgres.
+//! 5. A barrier lasts for [`BARRIER_LIFETIME`] from its start. A commit that cannot reach a node
+//!    waits for longer than that, so no port misses it, even at a node that was paused or cut off.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -30,7 +31,8 @@ use crate::moment::Moment;
 /// The longest time that a read waits for a barrier, counted from the barrier's start.
 const LONGEST_WAIT: Duration = Duration::from_millis(5);
 
-/// The same while the cluster learns at first sight, so that a test suite gets its hits on a busy machine.
+/// The same while the cluster learns at first sight, so that a test suite gets its hits on a busy
+/// machine.
 const LONGEST_WAIT_IN_TESTS: Duration = Duration::from_secs(1);
 
 /// The longest wait of a commit, and the time limit of a barrier's request.
@@ -106,7 +108,8 @@ impl Shared {
         freshness.signs.load(SeqCst) <= freshness.covered.load(SeqCst) || switches.ignores_signs
     }
 
-    /// Counts a sign. With `is_last`, the client may read next, so the barrier for that read starts now.
+    /// Counts a sign. With `is_last`, the client may read next, so the barrier for that read starts
+    /// now.
     #[inline]
     pub(crate) fn note_sign(self: &Arc<Self>, is_last: bool) {
         let signs = self.freshness.signs.fetch_add(1, SeqCst) + 1;
@@ -161,7 +164,8 @@ impl Shared {
         }
     }
 
-    /// Makes sure that a barrier will cover these signs. Returns the start of the barrier under way.
+    /// Makes sure that a barrier will cover these signs. Returns the start of the barrier under
+    /// way.
     fn request_barrier(self: &Arc<Self>, signs: u64) -> Instant {
         let mut running = self.freshness.running.lock();
         let running = running.get_or_insert_with(|| {

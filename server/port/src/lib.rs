@@ -1,15 +1,17 @@
-//! The Postgres port: relays each client to a connection of its own at Postgres, and answers the reads
-//! that the cluster has learned. A node and a sidecar run the same port, and differ only in their [`Link`].
+//! The Postgres port: relays each client to a connection of its own at Postgres, and answers the
+//! reads that the cluster has learned. A node and a sidecar run the same port, and differ only in
+//! their [`Link`].
 //!
 //! # The promises
 //!
-//! 1. *Each reply is one that Postgres could have sent on that connection.* The port relays bytes. It
-//!    answers a read only while nothing else is under way on the connection ([`conversation`]), from a
-//!    group with the connection's role and settings ([`session`]), and only with the columns that Postgres
-//!    has returned for the same statement ([`texts`]).
-//! 2. *A commit that has returned through any port is visible through all ports.* The port holds its
-//!    reply until the cluster has applied it, or bypasses its entries ([`freshness`]).
-//! 3. *Time does not go back at a port.* After a sign of a commit, a hit needs a barrier ([`freshness`]).
+//! 1. *Each reply is one that Postgres could have sent on that connection.* The port relays bytes.
+//!    It answers a read only while nothing else is under way on the connection ([`conversation`]),
+//!    from a group with the connection's role and settings ([`session`]), and only with the columns
+//!    that Postgres has returned for the same statement ([`texts`]).
+//! 2. *A commit that has returned through any port is visible through all ports.* The port holds
+//!    its reply until the cluster has applied it, or bypasses its entries ([`freshness`]).
+//! 3. *Time does not go back at a port.* After a sign of a commit, a hit needs a barrier
+//!    ([`freshness`]).
 //!
 //! | module | content |
 //! |---|---|
@@ -50,7 +52,7 @@ pub use cluster::facts::{ClusterFacts, PortSwitches};
 pub use cluster::remote::{CacheUrl, Remote};
 pub use cluster::{COMMAND, Link, Pending, Urgency};
 pub use freshness::BARRIER_LIFETIME;
-pub use listener::{PortListeners, Port, thread_index};
+pub use listener::{Port, PortListeners, thread_index};
 
 /// The settings of a port.
 pub struct PortConfig {

@@ -1,5 +1,5 @@
-//! The port's threads. The first one accepts connections, and hands each to the next thread in turn. A
-//! connection stays on its thread, so a request wakes no other one.
+//! The port's threads. The first one accepts connections, and hands each to the next thread in
+//! turn. A connection stays on its thread, so a request wakes no other one.
 
 use std::cell::Cell;
 use std::io;
@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_origin::{Hop, ByteStream};
+use forebay_origin::{ByteStream, Hop};
 use forebay_tasks::Supervisor;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -24,14 +24,17 @@ use crate::{PortConfig, Shared, cluster};
 /// The time limit of a login, as Postgres' default of `authentication_timeout`.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Beyond `--maxclients`, this many connections get this long to send a cancel request, or to get their error.
+/// Beyond `--maxclients`, this many connections get this long to send a cancel request, or to get
+/// their error.
 const MAX_SURPLUS: usize = 128;
 const SURPLUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause after a connection could not be accepted, so that the loop does not spin without descriptors.
+/// The pause after a connection could not be accepted, so that the loop does not spin without
+/// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
-/// The time after which the system probes an idle client. A dead one would keep its locks in Postgres.
+/// The time after which the system probes an idle client. A dead one would keep its locks in
+/// Postgres.
 const KEEPALIVE: Duration = Duration::from_secs(120);
 
 thread_local! {
@@ -97,7 +100,8 @@ impl Port {
         Ok(Port { acceptor, stopped })
     }
 
-    /// Stops accepting, and ends each connection between two transactions. Returns when none is left.
+    /// Stops accepting, and ends each connection between two transactions. Returns when none is
+    /// left.
     pub async fn drain(&self) {
         self.acceptor.closing.cancel();
         self.when_unused().await;

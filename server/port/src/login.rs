@@ -1,9 +1,9 @@
 //! Negotiates TLS with a client, and relays its login to Postgres.
 //!
-//! **Invariant.** *The port never lends its own identity.* Postgres sees the port's address and its user
-//! of the operating system. So a login that Postgres grants without a challenge is refused, unless the
-//! client would have looked the same: both hops are on the loopback, or are Unix sockets of one user. No
-//! request of the client reaches Postgres before that decision.
+//! **Invariant.** *The port never lends its own identity.* Postgres sees the port's address and its
+//! user of the operating system. So a login that Postgres grants without a challenge is refused,
+//! unless the client would have looked the same: both hops are on the loopback, or are Unix sockets
+//! of one user. No request of the client reaches Postgres before that decision.
 
 mod startup;
 
@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Buf;
-use forebay_origin::{Hop, ByteStream, UpstreamSocket};
+use forebay_origin::{ByteStream, Hop, UpstreamSocket};
 use sha2::{Digest, Sha256};
 
 use crate::Shared;
@@ -56,7 +56,8 @@ pub(crate) struct Hosts {
 /// The reason why the port ends a login, as the SQLSTATE, the message and the hint of an error.
 struct Refusal(&'static str, String, &'static str);
 
-/// The reason why there is no connection. `None` if the client needs no message, or has Postgres' own.
+/// The reason why there is no connection. `None` if the client needs no message, or has Postgres'
+/// own.
 type Failure = Option<Refusal>;
 
 struct Login<'l> {
@@ -259,7 +260,8 @@ impl Login<'_> {
                 b'K' => welcome.key = body.to_vec(),
                 b'Z' => {
                     let is_standby = welcome.parameters.iter().any(|body| body == b"in_hot_standby\0on\0");
-                    // A pool would keep such a connection, and its writes would fail after the failover.
+                    // A pool would keep such a connection, and its writes would fail after the
+                    // failover.
                     if is_standby && shared.upstream.hosts() > 1 {
                         shared.hosts.skip(host, shared.upstream.hosts());
                         let text = "this host of --origin is a standby; the next connection goes to another one";

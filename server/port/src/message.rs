@@ -20,7 +20,8 @@ const COLUMN_BYTES: usize = 18;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct InvalidLength;
 
-/// The tag and the whole length of the message at the beginning. `None` until its header has arrived.
+/// The tag and the whole length of the message at the beginning. `None` until its header has
+/// arrived.
 #[inline]
 pub(crate) fn header(bytes: &[u8]) -> Result<Option<(u8, usize)>, InvalidLength> {
     let Some(&[tag, ref length @ ..]) = bytes.first_chunk::<HEADER>() else { return Ok(None) };

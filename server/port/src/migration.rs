@@ -1,7 +1,7 @@
 //! Asks the cluster to step aside before Postgres gets DDL that could fail because of Forebay.
 //!
-//! A transaction has one *lease*. A task renews it until the transaction or the connection has ended.
-//! If the cluster does not answer, the statement goes to Postgres anyway.
+//! A transaction has one *lease*. A task renews it until the transaction or the connection has
+//! ended. If the cluster does not answer, the statement goes to Postgres anyway.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ const LONGEST_WAIT: Duration = Duration::from_secs(5);
 /// A lease lasts three times as long.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The most earlier conflicts that a request repeats. The feed leader remembers their tables, so only a
-/// new leader needs them.
+/// The most earlier conflicts that a request repeats. The feed leader remembers their tables, so
+/// only a new leader needs them.
 const MAX_REPEATED: usize = 256;
 
 /// The DDL of one connection's present transaction.

@@ -1,9 +1,9 @@
 //! Follows the role, the settings and the transaction of a connection.
 //!
-//! Only a query tells them for certain, the *probe*. To spare most connections that query, a session has
-//! a *history*: a digest of its login and of each `SET` since. Sessions with equal histories have equal
-//! facts, so one probe serves them all. A statement with an unknown effect ends the history, and the
-//! next read that could hit needs a probe of its own.
+//! Only a query tells them for certain, the *probe*. To spare most connections that query, a
+//! session has a *history*: a digest of its login and of each `SET` since. Sessions with equal
+//! histories have equal facts, so one probe serves them all. A statement with an unknown effect
+//! ends the history, and the next read that could hit needs a probe of its own.
 
 use std::sync::Arc;
 
@@ -95,7 +95,8 @@ pub(crate) enum Fitness {
 }
 
 impl Session {
-    /// `login` must cover the startup message, the server's parameters, and the epoch of its defaults.
+    /// `login` must cover the startup message, the server's parameters, and the epoch of its
+    /// defaults.
     pub(crate) fn new(login: History, epoch: u64) -> Session {
         let history = Some(chain(&login, &epoch.to_ne_bytes()));
         Session { login, epoch, history, known: None, status: IDLE, transaction: Transaction::default() }
@@ -129,7 +130,8 @@ impl Session {
         let (former, transaction) = (self.history, &mut self.transaction);
         let (history, is_local) = match *change {
             Change::Begin(level) => {
-                // Within a transaction, `BEGIN` does nothing, unless a commit in the same text precedes it.
+                // Within a transaction, `BEGIN` does nothing, unless a commit in the same text
+                // precedes it.
                 let default = former.filter(|_| !std::mem::replace(&mut transaction.has_begun, true));
                 let default = default.map_or(Isolation::Unknown, Isolation::DefaultOf);
                 return transaction.isolation = level.map_or(default, Isolation::Known);
@@ -166,7 +168,8 @@ impl Session {
         self.transaction.is_rolled_back = false;
     }
 
-    /// Notes a `ParameterStatus`. Without a statement that explains it, Postgres has read its files again.
+    /// Notes a `ParameterStatus`. Without a statement that explains it, Postgres has read its files
+    /// again.
     pub(crate) fn note_parameter(&mut self) {
         if matches!(self.transaction.settings, ChangedSettings::None) {
             self.set_history(None);

@@ -49,7 +49,8 @@ pub(crate) struct Read {
     pub(crate) parameters: usize,
     /// The lifted values in JSON, with commas between them.
     pub(crate) values: Vec<u8>,
-    /// True if a string may be a time or an amount, which Postgres reads with the settings at the `Parse`.
+    /// True if a string may be a time or an amount, which Postgres reads with the settings at the
+    /// `Parse`.
     pub(crate) depends_on_parse: bool,
     /// The state of the session at the `Parse`.
     pub(crate) parsed_in: Option<History>,
@@ -70,7 +71,8 @@ pub(crate) struct Reader<'r> {
     pub(crate) texts: &'r Texts,
     pub(crate) knowledge: Option<&'r Knowledge>,
     pub(crate) history: Option<History>,
-    /// False if the client's encoding or `standard_conforming_strings` may move the end of a string.
+    /// False if the client's encoding or `standard_conforming_strings` may move the end of a
+    /// string.
     pub(crate) has_standard_strings: bool,
 }
 

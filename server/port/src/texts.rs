@@ -1,5 +1,5 @@
-//! What all connections of a port know about a read: whether the cluster caches it, and which columns
-//! Postgres returns for it.
+//! What all connections of a port know about a read: whether the cluster caches it, and which
+//! columns Postgres returns for it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -45,7 +45,8 @@ pub(crate) struct Text {
     pub(crate) pause: Pause,
 }
 
-/// A text with a role, settings, result formats and the types of its parameters: a query of the cluster.
+/// A text with a role, settings, result formats and the types of its parameters: a query of the
+/// cluster.
 pub(crate) struct Variant {
     pub(crate) profile: Profile,
     pub(crate) definition: String,
@@ -85,7 +86,8 @@ impl Texts {
         Arc::clone(&self.texts.entry(key).or_insert(text))
     }
 
-    /// `described` has the types that Postgres has chosen for the client's parameters, if they are known.
+    /// `described` has the types that Postgres has chosen for the client's parameters, if they are
+    /// known.
     #[inline]
     pub(crate) fn variant(
         &self,
@@ -141,7 +143,8 @@ impl Text {
 
 impl Variant {
     fn new(text: &Text, profile: Profile, described: &[u32]) -> Variant {
-        // Postgres fixes the types at the `Parse`. It infers a user's type, such as an enum, for the load, too.
+        // Postgres fixes the types at the `Parse`. It infers a user's type, such as an enum, for
+        // the load, too.
         let chosen = |(at, given): (usize, &u32)| match described.get(at) {
             Some(of) if *given == 0 && is_common_type(*of) => *of,
             _ => *given,

@@ -1,14 +1,15 @@
 //! Lets the feed step aside for a client's migration, so that no DDL fails because of Forebay.
 //!
-//! 1. The Postgres port holds a statement with [conflicts](forebay_origin::Conflict) back, and asks any node.
+//! 1. The Postgres port holds a statement with [conflicts](forebay_origin::Conflict) back, and asks
+//!    any node.
 //! 2. The feed leader finds the tables that the statement threatens, and takes them out of the
 //!    publication. If it threatens the whole database, all nodes pause their feeds and close their
 //!    sessions instead.
 //! 3. The port repeats its request until the client's transaction has ended. Each renews a
 //!    [lease](leases), and tells a new feed leader.
 //!
-//! **Invariant.** *No node serves an entry that depends on a table which is aside.* The feed withdraws
-//! the rules of such a learned query, and such a declared group is suspended.
+//! **Invariant.** *No node serves an entry that depends on a table which is aside.* The feed
+//! withdraws the rules of such a learned query, and such a declared group is suspended.
 
 mod leases;
 

@@ -40,7 +40,8 @@ pub struct LearnedQueries {
     /// `None` unless this node is the feed leader.
     registry: Mutex<Option<registry::QueryRegistry>>,
     facts: facts::LastFacts,
-    /// True after `DEBUG LEARN-AT-FIRST-SIGHT`: the node learns without a pause, and its ports wait for that.
+    /// True after `DEBUG LEARN-AT-FIRST-SIGHT`: the node learns without a pause, and its ports wait
+    /// for that.
     pub is_eager: AtomicBool,
     /// True if the cluster has learned queries, and this node runs without `--queries`.
     are_lacking: AtomicBool,
@@ -84,7 +85,8 @@ impl Cache {
         groups.query_of(key).is_some_and(|rules| self.is_answered(rules))
     }
 
-    /// The clients can do without the cache, so a feed that lags needs no entries with short lifetimes.
+    /// The clients can do without the cache, so a feed that lags needs no entries with short
+    /// lifetimes.
     fn is_answered(&self, rules: &Rules) -> bool {
         rules.is_covered() && !rules.group.feed.is_some_and(|feed| self.freshness.watermarks.has_lapsed(feed))
     }

@@ -1,7 +1,7 @@
 //! `FOREBAY.QUERY`, `FOREBAY.PORT`, and the commands around them.
 //!
-//! The client's process turns a request into a key, and the engine runs `FOREBAY.ROWS` on that key. So
-//! a query is routed, loaded and read at replicas like a GET.
+//! The client's process turns a request into a key, and the engine runs `FOREBAY.ROWS` on that key.
+//! So a query is routed, loaded and read at replicas like a GET.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use crate::cache::queries::{Bypass, OFF, Offer};
 /// The name of the command that reads a query's key.
 pub(crate) const ROWS: &[u8] = b"forebay.rows";
 
-/// The third argument of `FOREBAY.ROWS` is a digest for `FOREBAY.QUERY`. Otherwise it says whether the
-/// request comes from a sidecar, or from a node's own port, which needs no `--queries`.
+/// The third argument of `FOREBAY.ROWS` is a digest for `FOREBAY.QUERY`. Otherwise it says whether
+/// the request comes from a sidecar, or from a node's own port, which needs no `--queries`.
 const OF_SIDECAR: &[u8] = b"sidecar";
 const OF_NODE: &[u8] = b"node";
 

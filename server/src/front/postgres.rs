@@ -1,5 +1,5 @@
-//! Connects a node's Postgres port to its engine. The port sends the same requests as a sidecar's, but
-//! without a socket, so a hit is one run of the engine on the port's own thread.
+//! Connects a node's Postgres port to its engine. The port sends the same requests as a sidecar's,
+//! but without a socket, so a hit is one run of the engine on the port's own thread.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Ordinary migrations. Each leaves a table that can be cached, whose row with the `id` 1 is called `new`.
+//! Ordinary migrations. Each leaves a table that can be cached, whose row with the `id` 1 is called
+//! `new`.
 
 use super::table;
 

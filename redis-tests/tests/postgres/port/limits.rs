@@ -99,7 +99,8 @@ fn any_number_of_prepared_statements_leaves_memory_bounded() {
             assert_eq!(client.exchange(&batch.sync()).bodies(b'1').count(), BATCH);
             let read = Request::default().bind("", &format!("s{first}"), &[], [0, 0]).execute("", 1).sync();
             assert_eq!(client.exchange(&read).text(), "1");
-            // Postgres would need 10 GB for a million of them. The port cannot see that they are gone.
+            // Postgres would need 10 GB for a million of them. The port cannot see that they are
+            // gone.
             client.sql("DO 'BEGIN EXECUTE ''DEALLOCATE ALL''; END'");
         }
     });

@@ -1,4 +1,5 @@
-//! Reads hit outside transactions, and in READ COMMITTED ones until their first write or table lock.
+//! Reads hit outside transactions, and in READ COMMITTED ones until their first write or table
+//! lock.
 
 use forebay_redis_tests::port::Stage;
 
@@ -45,7 +46,8 @@ fn a_stricter_transaction_keeps_its_snapshot() {
         &["BEGIN", "SET transaction_isolation = 'repeatable read'"],
         &["BEGIN ISOLATION LEVEL REPEATABLE READ", "COMMIT AND CHAIN"],
         &["SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL REPEATABLE READ", "BEGIN"],
-        // The session's facts are first needed in a transaction that does not have its default level.
+        // The session's facts are first needed in a transaction that does not have its default
+        // level.
         &[strict_default, "BEGIN ISOLATION LEVEL READ COMMITTED", READ, READ, "COMMIT", "BEGIN"],
     ] {
         writer.sql(RESTORE);

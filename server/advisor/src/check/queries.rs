@@ -39,7 +39,8 @@ async fn obstacle(config: &OriginConfig) -> Result<Option<(String, String)>, Ses
     Ok(first.map(|diagnostic| (diagnostic.problem, diagnostic.hint)))
 }
 
-/// The table that a feed can follow most probably, and whether the login of the queries may read it.
+/// The table that a feed can follow most probably, and whether the login of the queries may read
+/// it.
 async fn best_table(config: &OriginConfig) -> Result<Option<(String, bool)>, SessionError> {
     let mut session = Catalog::connect(config.feed_url(), TIME_LIMIT).await?;
     let role: Result<String, _> = session.json("SELECT to_json(current_user::text)").await;

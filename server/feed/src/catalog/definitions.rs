@@ -137,7 +137,8 @@ pub(crate) struct Uses {
     pub(crate) objects: Vec<Object>,
     /// The possible names of further objects.
     pub(crate) words: BTreeSet<String>,
-    /// Set for a query from the Postgres port. Its search path also applies to the functions that it calls.
+    /// Set for a query from the Postgres port. Its search path also applies to the functions that
+    /// it calls.
     pub(crate) profile: Option<CheckedProfile>,
 }
 
@@ -295,8 +296,9 @@ impl Definitions {
         roots.iter().copied().chain(described.map(|(_, uses)| uses))
     }
 
-    /// The objects of `uses`. A word stands for an object in the search path of the loads or in a profile's
-    /// `path`, or in a schema that the same text names. Other schemas may have thousands of tables with the same name.
+    /// The objects of `uses`. A word stands for an object in the search path of the loads or in a
+    /// profile's `path`, or in a schema that the same text names. Other schemas may have thousands
+    /// of tables with the same name.
     fn resolve<'d>(&'d self, uses: &'d Uses, path: &'d BTreeSet<&String>) -> impl Iterator<Item = Object> {
         let named = uses.words.iter().filter_map(|word| self.named.get(word)).flatten();
         let named = named

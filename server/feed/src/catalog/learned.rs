@@ -35,8 +35,8 @@ pub(crate) fn refuse(catalog: &mut CatalogSnapshot, groups: &[GroupConfig], tabl
     }
 }
 
-/// The learned queries that the feed cannot follow, each with its first problem. `covered` is the result
-/// of [`covered`]. The `delayed` queries only wait for a lock or a connection.
+/// The learned queries that the feed cannot follow, each with its first problem. `covered` is the
+/// result of [`covered`]. The `delayed` queries only wait for a lock or a connection.
 pub(crate) fn refused(
     catalog: &CatalogSnapshot,
     covered: &DerivedGroups,

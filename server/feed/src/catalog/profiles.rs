@@ -1,8 +1,8 @@
 //! Checks that the role of each query from the Postgres port could run that query itself.
 //!
-//! **Invariant.** *A feed covers a query with a [`Profile`] only if its last catalog snapshot has found all
-//! [needed privileges](Need), and the same search path for the role as for Forebay's login.* The
-//! [watch](super::watch) causes a catalog snapshot after each change of these facts.
+//! **Invariant.** *A feed covers a query with a [`Profile`] only if its last catalog snapshot has
+//! found all [needed privileges](Need), and the same search path for the role as for Forebay's
+//! login.* The [watch](super::watch) causes a catalog snapshot after each change of these facts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,8 @@ use sqlx::postgres::PgConnection;
 
 use super::derived::{Deriver, Need};
 
-/// The existing schemas of the search paths, for the roles `$1` and the names `$2`: their numbers in
-/// these arrays, their oids, and whether the role and Forebay's login may use them.
+/// The existing schemas of the search paths, for the roles `$1` and the names `$2`: their numbers
+/// in these arrays, their oids, and whether the role and Forebay's login may use them.
 const SCHEMAS: &str = "
     SELECT n, s.oid::int8, has_schema_privilege(r.oid, s.oid, 'USAGE') IS TRUE, has_schema_privilege(to_regrole(quote_ident(
         coalesce(nullif(current_setting('forebay.role_of_queries', true), ''), nullif(current_setting('forebay.role_of_loads', true), ''),

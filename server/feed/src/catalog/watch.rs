@@ -42,8 +42,8 @@ const WAIT_PER_UNFINISHED: u32 = 5;
 const WAITS_IF_BUSY: u32 = 6;
 
 /// A text that changes with the catalog rows of the objects with the oids `$1` or the names `$2`.
-/// The query uses indexes, so its time does not depend on the number of other objects. `$3` has the roles
-/// of the profiles, and `$4` their [later schemas](Definitions::later_schemas).
+/// The query uses indexes, so its time does not depend on the number of other objects. `$3` has the
+/// roles of the profiles, and `$4` their [later schemas](Definitions::later_schemas).
 const VERSIONS: &str = concat!(
     "WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names, $4::int8[] AS later, ",
     schemas_of_loads!(),
@@ -80,10 +80,10 @@ const VERSIONS: &str = concat!(
 );
 
 /// Writes a query like [`VERSIONS`] for the rows whose changes do not renew the probe: those of
-/// publications, casts, functions, enums, domains and text search, of the roles if a table has row-level
-/// security or learned queries have a login or a profile, and the names that a new function, table or
-/// type could take over. It has only the parts that can find rows. The database's owner is a member of
-/// `pg_database_owner`.
+/// publications, casts, functions, enums, domains and text search, of the roles if a table has
+/// row-level security or learned queries have a login or a profile, and the names that a new
+/// function, table or type could take over. It has only the parts that can find rows. The
+/// database's owner is a member of `pg_database_owner`.
 const OTHERS: &str = concat!(
     "WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names,
         $4::int8[]::oid[] || ARRAY(SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = ANY ((",

@@ -39,8 +39,8 @@ const NO_DATABASE: &str = "3D000";
 /// The interval at which the feeds' sessions are counted until they have ended.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// True if a lock on one of the tables `$1` prevents a change of its publications. Autovacuum has no
-/// role, and gives way. A prepared transaction has no pid.
+/// True if a lock on one of the tables `$1` prevents a change of its publications. Autovacuum has
+/// no role, and gives way. A prepared transaction has no pid.
 const LOCKED: &str = "
     SELECT EXISTS (SELECT FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_stat_activity a USING (pid)
         WHERE relation = ANY ($1::int8[]::oid[]) AND (usesysid IS NOT NULL OR pid IS NULL)
@@ -58,8 +58,8 @@ const ENTRIES: &str = "
 #[derive(Debug, Default)]
 pub struct AsideTables {
     state: Mutex<State>,
-    /// The lock is held by whichever task alters the publication. The value is true if the publication was
-    /// replaced since the feed's last look.
+    /// The lock is held by whichever task alters the publication. The value is true if the
+    /// publication was replaced since the feed's last look.
     altering: Arc<tokio::sync::Mutex<bool>>,
     changes: watch::Sender<()>,
 }
@@ -132,7 +132,8 @@ impl AsideSession {
         async move { Ok(Threatened::look_up(&mut self.0.connection, role, conflicts).await?) }.boxed()
     }
 
-    /// Takes the tables out of the publication, if the feed's role may. They must be among those of `aside`.
+    /// Takes the tables out of the publication, if the feed's role may. They must be among those of
+    /// `aside`.
     ///
     /// # Errors
     /// When the primary does not answer, or refuses each way.
@@ -159,8 +160,8 @@ impl AsideSession {
         .boxed()
     }
 
-    /// Waits until the feeds have closed their sessions, because `DROP DATABASE` fails at once for a slot
-    /// that is being read. The caller sets the time limit.
+    /// Waits until the feeds have closed their sessions, because `DROP DATABASE` fails at once for
+    /// a slot that is being read. The caller sets the time limit.
     ///
     /// # Errors
     /// When the primary does not answer.
@@ -205,7 +206,8 @@ impl AsideSession {
     }
 }
 
-/// True if a session would make the feed wait before it can publish or unpublish one of these tables.
+/// True if a session would make the feed wait before it can publish or unpublish one of these
+/// tables.
 pub(crate) async fn are_locked(connection: &mut PgConnection, oids: Vec<i64>) -> Result<bool, SessionError> {
     sqlx::query_scalar(LOCKED).bind(oids).fetch_one(connection).await.map_err(session_error)
 }

@@ -18,8 +18,8 @@ pub(crate) trait Source {
     /// The time that it gets to clean up at a former primary.
     const TIME_TO_LEAVE: Duration = Duration::ZERO;
 
-    /// Its feed, if a pause ends its attempt at once. A feed that starts keeps one session open while
-    /// it opens the next, and `DROP DATABASE` would wait for the first and block the second.
+    /// Its feed, if a pause ends its attempt at once. A feed that starts keeps one session open
+    /// while it opens the next, and `DROP DATABASE` would wait for the first and block the second.
     const PAUSES_AS: Option<Feed> = None;
 
     /// The context that sends the feed's events.

@@ -27,7 +27,8 @@ pub struct Barrier {
     number: u64,
     /// The server whose commits it covers.
     server: Option<ServerId>,
-    /// The [position](forebay_origin::Snapshot::position) of a snapshot whose commits it covers, or 0.
+    /// The [position](forebay_origin::Snapshot::position) of a snapshot whose commits it covers, or
+    /// 0.
     position: u64,
     outcome: Result<(), BarrierError>,
 }

@@ -27,7 +27,8 @@ pub(crate) const SETTINGS: [&str; 18] = [
     "xmloption",
 ];
 
-/// The settings of common extensions, with their defaults. A session lacks them until it loads the extension.
+/// The settings of common extensions, with their defaults. A session lacks them until it loads the
+/// extension.
 pub(crate) const OF_EXTENSIONS: [(&str, &str); 7] = [
     ("hnsw.ef_search", "40"),
     ("hnsw.iterative_scan", "off"),
@@ -51,7 +52,8 @@ impl ResultSettings {
         format!("pg_catalog.array_to_json(ARRAY[{}, {}])", own.join(", "), others.join(", "))
     }
 
-    /// `search_path` is the path of the loads. These print dates in the style ISO, and floats exactly.
+    /// `search_path` is the path of the loads. These print dates in the style ISO, and floats
+    /// exactly.
     pub(super) fn read(json: &str, search_path: &str) -> Result<ResultSettings, SessionError> {
         let values: Vec<String> = serde_json::from_str(json)
             .map_err(|_| SessionError::Unreachable("the server does not answer as Postgres does".to_owned()))?;
@@ -75,8 +77,8 @@ impl ResultSettings {
     }
 }
 
-/// True for a setting whose change makes nodes load their keys again. A name with a dot belongs to an
-/// extension or to the application.
+/// True for a setting whose change makes nodes load their keys again. A name with a dot belongs to
+/// an extension or to the application.
 pub fn is_result_setting(name: &str) -> bool {
     name.contains('.') || SETTINGS.iter().any(|known| known.eq_ignore_ascii_case(name))
 }

@@ -11,13 +11,14 @@ use tokio::net::{TcpStream, UnixStream};
 use super::encryption::Tls;
 use super::parameters::{Host, Parameters};
 use super::tls::TlsFiles;
-use super::wire::{DialError, ByteStream, negotiate};
+use super::wire::{ByteStream, DialError, negotiate};
 use crate::session::SessionError;
 
 /// The time limit for each host, unless the URL has `connect_timeout`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A client's own keepalives end at the port. This time is below the idle limit of AWS' NAT gateways.
+/// A client's own keepalives end at the port. This time is below the idle limit of AWS' NAT
+/// gateways.
 const KEEPALIVE: Duration = Duration::from_secs(120);
 
 /// The servers behind the Postgres port.
@@ -68,8 +69,9 @@ impl Upstream {
         self.parameters.hosts[0].socket().is_some()
     }
 
-    /// Connects to the host with this index. For a `client` on TCP, the server's port on the loopback
-    /// replaces its Unix socket, so that the client meets the same rules as without Forebay.
+    /// Connects to the host with this index. For a `client` on TCP, the server's port on the
+    /// loopback replaces its Unix socket, so that the client meets the same rules as without
+    /// Forebay.
     ///
     /// # Errors
     /// The host, and the reason why it cannot be reached.
@@ -85,7 +87,8 @@ impl Upstream {
 
     async fn dial_host(&self, host: &Host, client: Hop) -> Result<UpstreamSocket, DialError> {
         let Some(path) = host.socket() else {
-            // A client cannot log in twice, so `allow` cannot wait for a refusal before it asks for TLS.
+            // A client cannot log in twice, so `allow` cannot wait for a refusal before it asks for
+            // TLS.
             let (tls, fallback) = match self.parameters.encryption.attempts {
                 (first, None) => (first, false),
                 (_, Some(_)) => (Tls::IfOffered, true),

@@ -1,7 +1,7 @@
 //! Tells whether a statement only reads.
 //!
-//! Its words alone cannot show that: a view, a policy or a function with a familiar name can write. So
-//! the catalog lists the names through which a statement could reach such code ([`Hazards`]).
+//! Its words alone cannot show that: a view, a policy or a function with a familiar name can write.
+//! So the catalog lists the names through which a statement could reach such code ([`Hazards`]).
 
 use std::collections::HashSet;
 
@@ -26,9 +26,10 @@ pub(crate) const HAZARDS_VERSION: &str = "
 
 /// The [`Hazards`] as JSON.
 ///
-/// A function is *safe* if it is compiled and not volatile, or one of Postgres' volatile functions that
-/// change neither rows nor settings. A user's stable function is not, because it may call a volatile one.
-/// Postgres records no dependency on its own functions, so the trees of views and policies are searched.
+/// A function is *safe* if it is compiled and not volatile, or one of Postgres' volatile functions
+/// that change neither rows nor settings. A user's stable function is not, because it may call a
+/// volatile one. Postgres records no dependency on its own functions, so the trees of views and
+/// policies are searched.
 pub(crate) const HAZARDS: &str = r"
     WITH RECURSIVE risky AS (
         SELECT oid, proname, provolatile, pronargs FROM pg_proc
@@ -70,7 +71,8 @@ pub struct Hazards {
     pub relations: HashSet<String>,
     /// True if an operator, a cast or a domain calls one. Then any statement may do so.
     pub are_unnamed: bool,
-    /// True if a write may run a trigger, a rule, or a user's function in a default or a constraint.
+    /// True if a write may run a trigger, a rule, or a user's function in a default or a
+    /// constraint.
     pub writes_run_code: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The facts of a client's connection on which the result of a query depends.
 //!
-//! A query from the Postgres port is learned together with its [`Profile`]. So connections with other
-//! roles, settings or result formats share no group and no entry.
+//! A query from the Postgres port is learned together with its [`Profile`]. So connections with
+//! other roles, settings or result formats share no group and no entry.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::sql::quoting::literal;
 /// The role, the settings and the result formats with which a client runs a query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Profile {
-    /// The client's `current_user`. Loads run as Forebay's login, so the feed checks this role's privileges.
+    /// The client's `current_user`. Loads run as Forebay's login, so the feed checks this role's
+    /// privileges.
     pub role: String,
     /// The settings that change results. In `search_path`, the role's name has replaced `$user`.
     pub settings: BTreeMap<String, String>,
@@ -53,7 +54,8 @@ impl Profile {
         format!("{}\n{sql}", serde_json::to_string(self).unwrap_or_default())
     }
 
-    /// The profile and the SQL in a definition. A query of `FOREBAY.QUERY` is defined by its SQL alone.
+    /// The profile and the SQL in a definition. A query of `FOREBAY.QUERY` is defined by its SQL
+    /// alone.
     pub fn split(definition: &str) -> (Option<Profile>, &str) {
         let parts = definition.split_once('\n').filter(|_| definition.starts_with('{'));
         match parts.and_then(|(profile, sql)| Some((serde_json::from_str(profile).ok()?, sql))) {

@@ -49,7 +49,8 @@ impl SessionFacts {
         &QUERY
     }
 
-    /// Reads the row of [`Self::query`]. Also returns true if the present transaction is READ COMMITTED.
+    /// Reads the row of [`Self::query`]. Also returns true if the present transaction is READ
+    /// COMMITTED.
     pub fn read(row: &[Option<&str>]) -> Option<(SessionFacts, bool)> {
         let [Some(identity), Some(role), Some(user), has_temporary, default, level, rest @ ..] = row else {
             return None;

@@ -1,11 +1,11 @@
-//! Splits a client's text into tokens, by the rules of Postgres' `scan.l`. The Postgres port does so
-//! for every statement, so this works on bytes, and copies nothing.
+//! Splits a client's text into tokens, by the rules of Postgres' `scan.l`. The Postgres port does
+//! so for every statement, so this works on bytes, and copies nothing.
 
 /// The characters of operators.
 const OPERATOR: &[u8] = b"+-*/<>=~!@#%^&|`?";
 
-/// An operator with one of these characters keeps a `+` or `-` at its end. So `a=-1` has two operators,
-/// and `a!=-1` has one.
+/// An operator with one of these characters keeps a `+` or `-` at its end. So `a=-1` has two
+/// operators, and `a!=-1` has one.
 const NOT_OF_SQL: &[u8] = b"~!@#%^&|`?";
 
 /// The protocol counts parameters in 16 bits.

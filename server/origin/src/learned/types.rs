@@ -36,8 +36,8 @@ const TYPES: [(u32, u32, &str); 29] = [
 /// The oid of the type `unknown`. Like 0, it lets Postgres infer the type.
 const UNKNOWN: u32 = 705;
 
-/// The types of the `IN` lists that become arrays. `IN` converts its values to the type of the column,
-/// and `= ANY` does not. So `4.1` would miss a `real`.
+/// The types of the `IN` lists that become arrays. `IN` converts its values to the type of the
+/// column, and `= ANY` does not. So `4.1` would miss a `real`.
 const FOLDED: &str = "int2 int4 int8 smallint int integer bigint text varchar uuid bool boolean bytea date";
 
 /// The type that a client has given a parameter.

@@ -244,7 +244,8 @@ impl GroupLoad {
         match error {
             SessionError::Unreachable(reason) => LoadError::Down { reason: reason.as_str().into() },
             SessionError::Unfit { problem, .. } => LoadError::Shape { group, problem: shortened(problem).into() },
-            // Postgres quotes values, and those that the port has lifted from a text must stay secret.
+            // Postgres quotes values, and those that the port has lifted from a text must stay
+            // secret.
             SessionError::Statement { code, .. } if self.settings.is_some() && !error.may_be_schema_change() => {
                 LoadError::Query { group, message: format!("Postgres has returned the SQLSTATE {code}").into() }
             }

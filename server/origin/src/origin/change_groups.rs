@@ -120,7 +120,8 @@ impl Origin {
         }
     }
 
-    /// Pauses the feeds for a statement such as `DROP DATABASE`. Their objects stay in the database.
+    /// Pauses the feeds for a statement such as `DROP DATABASE`. Their objects stay in the
+    /// database.
     pub async fn set_database_left(&self, is_left: bool) {
         if self.is_database_left.swap(is_left, Relaxed) != is_left {
             self.apply_pause(&*self.batchers.lock().await);

@@ -21,7 +21,8 @@ use crate::{Diagnostic, Rules};
 const DEFAULTS: &str = "(SELECT concat(count(*), ' ', sum(xmin::text::int8)) FROM pg_db_role_setting), \
     (date_part('epoch', pg_conf_load_time()) * 1e6)::int8";
 
-/// The facts about the database by which the Postgres port judges its connections and their statements.
+/// The facts about the database by which the Postgres port judges its connections and their
+/// statements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseFacts {
     /// See [`crate::SessionFacts::identity`].
@@ -42,8 +43,8 @@ impl Origin {
         self.query_targets.as_ref().map(|targets| targets.primary())
     }
 
-    /// Checks that `--queries-origin` fits `--origin`. The feeds watch the origin's database, and the
-    /// names in the origin's search path.
+    /// Checks that `--queries-origin` fits `--origin`. The feeds watch the origin's database, and
+    /// the names in the origin's search path.
     ///
     /// # Errors
     /// When the primary does not answer, or the two do not fit.
@@ -66,7 +67,8 @@ impl Origin {
         .boxed()
     }
 
-    /// The facts that the Postgres port needs. The hazards are read only if they differ from the `former` ones.
+    /// The facts that the Postgres port needs. The hazards are read only if they differ from the
+    /// `former` ones.
     ///
     /// # Errors
     /// When the primary does not answer.

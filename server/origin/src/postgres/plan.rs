@@ -241,8 +241,8 @@ impl Wrapped {
         Wrapped { statement: Statement::for_schema(sql, descriptions), of_arrays, signatures, trial }
     }
 
-    /// Gives the statement the profile's formats, and a name of its own: Postgres reads the constants
-    /// of a prepared statement only once, with the settings of that moment.
+    /// Gives the statement the profile's formats, and a name of its own: Postgres reads the
+    /// constants of a prepared statement only once, with the settings of that moment.
     pub(super) fn use_profile(&mut self, profile: &Profile, columns: usize) {
         let Statement { sql, id, formats, .. } = &mut self.statement;
         let of_columns = (0..columns).map(|column| profile.format_of(column));

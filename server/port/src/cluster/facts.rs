@@ -1,7 +1,7 @@
 //! Keeps the port's facts about the database up to date, and finds out whether the cluster answers.
 //!
-//! Without facts, the port answers no read, and counts every statement as a write. A port that nobody
-//! uses asks for nothing, and its next statement waits briefly for new facts.
+//! Without facts, the port answers no read, and counts every statement as a write. A port that
+//! nobody uses asks for nothing, and its next statement waits briefly for new facts.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! The link of a sidecar: a RESP connection to any node.
 //!
-//! A slow load is no failure of the cache. So a request has no short time limit. While it waits, another
-//! connection asks the same node for a sign of life, and only a silent node is left for the next one.
+//! A slow load is no failure of the cache. So a request has no short time limit. While it waits,
+//! another connection asks the same node for a sign of life, and only a silent node is left for the
+//! next one.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,7 +21,8 @@ use tokio_rustls::TlsConnector;
 
 use super::{Link, Pending, Urgency};
 
-/// The time after which a waiting request asks for a sign of life, and the time that the node has for it.
+/// The time after which a waiting request asks for a sign of life, and the time that the node has
+/// for it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const CHECK_TIMEOUT: Duration = Duration::from_millis(200);
 

@@ -30,18 +30,19 @@ use crate::texts::{Text, Variant};
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const OFFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause of a query after the cluster has returned an error, or a result that the port cannot use.
+/// The pause of a query after the cluster has returned an error, or a result that the port cannot
+/// use.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
 
 /// The time without a probe after one has failed.
 const PAUSE_AFTER_PROBE: Duration = Duration::from_secs(10);
 
-/// Postgres ends a session that has been idle for too long, and does not see hits. So a read goes to
-/// Postgres if this share of the session's timeout has passed.
+/// Postgres ends a session that has been idle for too long, and does not see hits. So a read goes
+/// to Postgres if this share of the session's timeout has passed.
 const SHARE_OF_IDLE_TIMEOUT: u32 = 16;
 
-/// The longest wait for a query's admission, and the interval of its offers, while the cluster learns at
-/// first sight.
+/// The longest wait for a query's admission, and the interval of its offers, while the cluster
+/// learns at first sight.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 const ADMISSION_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -99,7 +99,8 @@ impl Side {
         self.socket.flush().await
     }
 
-    /// Waits until the input begins with a whole message of at most `limit` bytes. Returns its tag and length.
+    /// Waits until the input begins with a whole message of at most `limit` bytes. Returns its tag
+    /// and length.
     pub(crate) async fn next_message(&mut self, limit: usize) -> io::Result<(u8, usize)> {
         loop {
             match message::header(&self.input) {

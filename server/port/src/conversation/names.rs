@@ -1,7 +1,8 @@
 //! The prepared statements and the portals of a connection, by their names.
 //!
-//! **Invariant.** *A name has the statement that it has at Postgres, or none.* A name without a statement
-//! is safe, because its effect is unknown. So in doubt, and beyond the limits, a name is forgotten.
+//! **Invariant.** *A name has the statement that it has at Postgres, or none.* A name without a
+//! statement is safe, because its effect is unknown. So in doubt, and beyond the limits, a name is
+//! forgotten.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! The messages of one read that the port may answer, and the reply to them.
 //!
-//! That is a `Query`, or `[Parse] Bind [Describe] Execute [Close] [Flush] Sync` with the unnamed portal.
-//! A `Parse` must be that of the unnamed statement, so Postgres prepares each named one itself.
+//! That is a `Query`, or `[Parse] Bind [Describe] Execute [Close] [Flush] Sync` with the unnamed
+//! portal. A `Parse` must be that of the unnamed statement, so Postgres prepares each named one
+//! itself.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -98,7 +99,8 @@ impl Conversation {
     /// True if [`Self::answered`] can give the reply that Postgres would give.
     #[inline]
     pub(crate) fn can_answer(&self, read: &ReadRequest, result: &WireResult<'_>) -> bool {
-        // A suspended portal outlasts the `Sync` in a transaction, and the client may ask for more rows.
+        // A suspended portal outlasts the `Sync` in a transaction, and the client may ask for more
+        // rows.
         let stays_open = |it: &Extended| result.count >= it.max_rows && !it.closes && !self.session.is_idle();
         !read.extended.as_ref().is_some_and(stays_open)
     }

@@ -1,4 +1,5 @@
-//! Passes Postgres' messages on, and notes what they say about the session, about signs and about commits.
+//! Passes Postgres' messages on, and notes what they say about the session, about signs and about
+//! commits.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -73,7 +74,8 @@ impl Conversation {
                     self.lose();
                     return self.note_reply(tag, body, length, findings);
                 }
-                // A failed probe is no concern of the client, unless it ends its session or its batch.
+                // A failed probe is no concern of the client, unless it ends its session or its
+                // batch.
                 let concerns_client = sender == Sender::Replay || self.is_skipping;
                 return sender == Sender::Client || tag == b'E' && (concerns_client || !is_only_error(body));
             }
@@ -165,7 +167,8 @@ impl Conversation {
         }
     }
 
-    /// After an error in the extended protocol, Postgres ignores all requests until the next `Sync`.
+    /// After an error in the extended protocol, Postgres ignores all requests until the next
+    /// `Sync`.
     #[cold]
     fn note_error(&mut self) {
         self.session.failed();

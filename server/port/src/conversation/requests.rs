@@ -13,12 +13,14 @@ use crate::message::{self, Fields, HEADER, InvalidLength};
 use crate::statement::effect::Change;
 use crate::statement::{Reader, Statement};
 
-/// The first bytes of a message that hold its names. A client that needs more makes the port forget all names.
+/// The first bytes of a message that hold its names. A client that needs more makes the port forget
+/// all names.
 const NAME_BYTES: usize = 1024;
 
 impl Conversation {
-    /// Moves messages from `input` to `to_server`. With `may_answer`, it stops before a read that the cache
-    /// may answer. The caller must then pass that read to [`Self::answered`] or [`Self::decline`].
+    /// Moves messages from `input` to `to_server`. With `may_answer`, it stops before a read that
+    /// the cache may answer. The caller must then pass that read to [`Self::answered`] or
+    /// [`Self::decline`].
     pub(crate) fn take_requests(
         &mut self,
         input: &mut BytesMut,
@@ -172,7 +174,8 @@ impl Conversation {
         Expected::of(Request::Close)
     }
 
-    /// Notes that a statement of this name ends. An owed portal that was bound to it cannot be replayed.
+    /// Notes that a statement of this name ends. An owed portal that was bound to it cannot be
+    /// replayed.
     fn replace_statement(&mut self, name: &[u8]) {
         if let Owed::Messages(messages) = &self.names.owed_portal
             && Fields(&messages[HEADER + 1..]).name() == Some(name)
@@ -181,14 +184,15 @@ impl Conversation {
         }
     }
 
-    /// Gives Postgres the client's unnamed statement before the first request after a hit, unless that
-    /// request ends it. Later, an error could make Postgres skip it.
+    /// Gives Postgres the client's unnamed statement before the first request after a hit, unless
+    /// that request ends it. Later, an error could make Postgres skip it.
     fn settle_statement(&mut self, tag: u8, body: &[u8], to_server: &mut BytesMut) {
         let owed = std::mem::take(&mut self.names.owed_statement);
         if matches!((tag, body), (b'Q' | b'X', _) | (b'P', [0, ..]) | (b'C', [b'S', 0])) {
             return;
         }
-        // A `Parse` takes a snapshot, after which `BEGIN` could no longer choose an isolation level.
+        // A `Parse` takes a snapshot, after which `BEGIN` could no longer choose an isolation
+        // level.
         let uses_it = matches!((tag, body), (b'B', [0, 0, ..]));
         let needs_sync = matches!(owed, Owed::Messages(_)) && self.session.is_idle() && !uses_it;
         self.replay(b'S', owed, to_server);
@@ -223,7 +227,8 @@ impl Conversation {
         Expected { statement: Some(statement), is_hazardous, verifies, ..Expected::of(request) }
     }
 
-    /// The statement of this name, or that of the portal. Postgres first gets what it lacks after a hit.
+    /// The statement of this name, or that of the portal. Postgres first gets what it lacks after a
+    /// hit.
     #[inline]
     fn look_up(&mut self, kind: u8, name: &[u8], to_server: &mut BytesMut) -> Option<Arc<Statement>> {
         if name.is_empty() && kind == b'P' {

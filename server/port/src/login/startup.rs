@@ -1,7 +1,8 @@
-//! A client's first messages, which have no tag: the requests for TLS, the startup message, or a cancel
-//! request. Nothing is read ahead, because bytes before the handshake must not count as encrypted.
+//! A client's first messages, which have no tag: the requests for TLS, the startup message, or a
+//! cancel request. Nothing is read ahead, because bytes before the handshake must not count as
+//! encrypted.
 
-use forebay_origin::{Hop, ByteStream};
+use forebay_origin::{ByteStream, Hop};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Peer, Refusal};

@@ -1,5 +1,5 @@
-//! What a text can do to the database and to its session. A statement that is not known to be harmless
-//! counts as a write that may change every setting.
+//! What a text can do to the database and to its session. A statement that is not known to be
+//! harmless counts as a write that may change every setting.
 
 use forebay_origin::{Hazards, Token, TokenKind, is_select};
 use sha2::{Digest, Sha256};
@@ -7,7 +7,8 @@ use smallvec::SmallVec;
 
 use crate::session::History;
 
-/// The settings that applications often change, and that change neither a result nor the isolation level.
+/// The settings that applications often change, and that change neither a result nor the isolation
+/// level.
 const IRRELEVANT_SETTINGS: &str = "application_name client_min_messages jit lock_timeout statement_timeout \
     synchronous_commit transaction_read_only work_mem";
 
@@ -27,7 +28,8 @@ pub(crate) struct Effect {
 pub(crate) enum Change {
     /// `BEGIN`, and true if it asks for READ COMMITTED. `None` if it names no level.
     Begin(Option<bool>),
-    /// The transaction's level becomes READ COMMITTED, or not. `None` if the text does not show that.
+    /// The transaction's level becomes READ COMMITTED, or not. `None` if the text does not show
+    /// that.
     Isolation(Option<bool>),
     /// A statement that has the same effect in all sessions with the same settings, by its digest.
     Set {
@@ -50,7 +52,8 @@ impl Effect {
         Effect { shows: true, writes: true, migrates: false, changes: [Change::Unknown].into() }
     }
 
-    /// The effect of any number of statements. Without `hazards`, all that can run code are unknown.
+    /// The effect of any number of statements. Without `hazards`, all that can run code are
+    /// unknown.
     pub(crate) fn of(tokens: &[Token<'_>], hazards: Option<&Hazards>) -> Effect {
         let mut effect = Effect::default();
         for statement in tokens.split(|token| token.text == ";") {
@@ -121,7 +124,8 @@ impl Effect {
         }
     }
 
-    /// Notes `SELECT set_config('name', 'value', false)`, as Django sends it. False for any other statement.
+    /// Notes `SELECT set_config('name', 'value', false)`, as Django sends it. False for any other
+    /// statement.
     fn add_set_config(&mut self, statement: &[Token<'_>]) -> bool {
         let call = match &statement[1..] {
             [schema, dot, call @ ..] if schema.is("pg_catalog") && dot.text == "." => call,

@@ -1,14 +1,16 @@
-//! Turns the values in a SELECT into parameters, so that texts which differ only in values are one query.
+//! Turns the values in a SELECT into parameters, so that texts which differ only in values are one
+//! query.
 //!
 //! **Invariant.** *A lifted text means the same as the client's.*
 //!
-//! 1. A literal is lifted only where it is an operand: next to a comparison, after a keyword such as
-//!    `LIMIT`, or in a list after `IN` or `ARRAY`. So `ORDER BY 1` and `DATE '2025-01-02'` stay.
-//! 2. A number gets the type that Postgres gives it. A string gets none, and Postgres resolves a parameter
-//!    without a type as it resolves a string. The exception is a cast to an interval with fields, which
-//!    changes how a literal is read.
-//! 3. Postgres parses the lifted text before it is cached. Where a parameter is no valid replacement, as
-//!    in an expression that must match one in `GROUP BY`, Postgres refuses the query.
+//! 1. A literal is lifted only where it is an operand: next to a comparison, after a keyword such
+//!    as `LIMIT`, or in a list after `IN` or `ARRAY`. So `ORDER BY 1` and `DATE '2025-01-02'` stay.
+//! 2. A number gets the type that Postgres gives it. A string gets none, and Postgres resolves a
+//!    parameter without a type as it resolves a string. The exception is a cast to an interval with
+//!    fields, which changes how a literal is read.
+//! 3. Postgres parses the lifted text before it is cached. Where a parameter is no valid
+//!    replacement, as in an expression that must match one in `GROUP BY`, Postgres refuses the
+//!    query.
 //! 4. The port answers only with the columns that Postgres has returned for a text of the client.
 
 use forebay_origin::{Token, TokenKind};
@@ -21,7 +23,8 @@ const INT4_ARRAY: u32 = 1007;
 const TEXT_ARRAY: u32 = 1009;
 const INT8_ARRAY: u32 = 1016;
 
-/// The operators that are followed by a value. `->` is not among them, because an index may name its key.
+/// The operators that are followed by a value. `->` is not among them, because an index may name
+/// its key.
 const COMPARISONS: [&str; 19] =
     ["=", "<>", "!=", "<", ">", "<=", ">=", "@>", "<@", "&&", "~", "~*", "!~", "!~*", "?", "?|", "?&", "%", "||"];
 
@@ -127,7 +130,8 @@ fn clause_of(word: &Token<'_>) -> Option<Clause> {
 }
 
 impl Lifter<'_> {
-    /// Writes a parameter if a value that may be lifted begins at this token. Returns its number of tokens.
+    /// Writes a parameter if a value that may be lifted begins at this token. Returns its number of
+    /// tokens.
     #[inline]
     fn take_value(&mut self, at: usize, place: Place) -> Option<usize> {
         let rest = &self.tokens[at..];
@@ -190,8 +194,8 @@ impl Lifter<'_> {
     }
 }
 
-/// True if a literal between these tokens is an operand. A number after a comma or a parenthesis may
-/// name a column or the length of a type instead.
+/// True if a literal between these tokens is an operand. A number after a comma or a parenthesis
+/// may name a column or the length of a type instead.
 fn is_operand(before: &Token<'_>, after: Option<&Token<'_>>, place: Place, is_number: bool) -> bool {
     let is_comparison = |token: &Token<'_>| token.kind == TokenKind::Operator && COMPARISONS.contains(&token.text);
     let begins_item = matches!(before.text, "(" | "[" | ",");

@@ -1,7 +1,8 @@
 //! Writes the values of a `Bind` as the JSON array of a key.
 //!
-//! A change names its keys by the texts of their values. So a value in the binary format is printed,
-//! exactly, if its type is a common one. With any other binary value, the read goes to Postgres.
+//! A change names its keys by the texts of their values. So a value in the binary format is
+//! printed, exactly, if its type is a common one. With any other binary value, the read goes to
+//! Postgres.
 
 use std::borrow::Cow;
 use std::io::Write;
@@ -145,8 +146,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
 }
 
-/// A day since 2000-01-01, in the years 1 to 9999. The calendar repeats after 400 years, which begin
-/// on 1 March here, so that a leap day ends its year.
+/// A day since 2000-01-01, in the years 1 to 9999. The calendar repeats after 400 years, which
+/// begin on 1 March here, so that a leap day ends its year.
 fn date(day: i64) -> Option<String> {
     let (cycle, day) = ((day - 60).div_euclid(146_097), (day - 60).rem_euclid(146_097));
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;

@@ -9,7 +9,8 @@ use super::parse;
 use super::reader::{BadValue, SettingsReader};
 use super::task::Task;
 
-/// The directory of a node's Unix socket, if its database is behind one. Every user may write there.
+/// The directory of a node's Unix socket, if its database is behind one. Every user may write
+/// there.
 const DEFAULT_SOCKET_DIRECTORY: &str = "/tmp";
 
 #[derive(Debug, Clone)]

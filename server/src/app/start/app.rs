@@ -331,7 +331,8 @@ fn build(
         arrivals: Arc::default(),
         gates: Default::default(),
         packing: Arc::new(Packing::new(config.threads, config.packs_connections)),
-        // Each worker thread has its own statistics, and so have the HTTP thread and those of the Postgres port.
+        // Each worker thread has its own statistics, and so have the HTTP thread and those of the
+        // Postgres port.
         telemetry: Telemetry::new(
             config.threads + 1 + config.postgres.as_ref().map_or(0, |_| config.threads),
             Table::get().size(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use forebay_cluster::Listener;
 use forebay_origin::{Diagnostic, Upstream};
-use forebay_port::{Link, PortListeners, Port, PortConfig, PortCounters};
+use forebay_port::{Link, Port, PortConfig, PortCounters, PortListeners};
 
 use super::descriptors;
 use super::error::StartError;
@@ -50,7 +50,10 @@ impl PostgresPort {
         let max_clients = (descriptors::raise_limit_for(2 * config.maxclients) / 2).max(1);
         let (links, tls) = (Box::new(links), tls.map(postgres::tls));
         let config = PortConfig { upstream, links, tls, threads: config.threads, max_clients, counters };
-        Ok(PostgresPort { port: Port::start(config, PortListeners { tcp: listener.into_std()?, unix })?, _socket: socket })
+        Ok(PostgresPort {
+            port: Port::start(config, PortListeners { tcp: listener.into_std()?, unix })?,
+            _socket: socket,
+        })
     }
 }
 

@@ -1,4 +1,5 @@
-//! `forebay sidecar`: the Postgres port in a process of its own, which needs no node to start or to serve.
+//! `forebay sidecar`: the Postgres port in a process of its own, which needs no node to start or to
+//! serve.
 
 use std::process::ExitCode;
 use std::sync::Arc;

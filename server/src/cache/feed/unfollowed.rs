@@ -9,8 +9,9 @@
 //! [lapses](crate::cache::freshness::watermark) makes its groups unfollowed at once.
 //!
 //! If `FOREBAY.SYNC` meets a group that is unfollowed for an error of its own, the group is
-//! *suspended* until it is followed again. It caches nothing, so that SYNC holds for all groups. A group
-//! is also suspended while the feed has [stepped aside](crate::cache::migrations) for its tables.
+//! *suspended* until it is followed again. It caches nothing, so that SYNC holds for all groups. A
+//! group is also suspended while the feed has [stepped aside](crate::cache::migrations) for its
+//! tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

@@ -1,15 +1,17 @@
 //! Makes a commit visible although the feed has not reported it yet.
 //!
-//! **Invariant.** *After [`commit`] has returned, no node that has answered it serves an entry that lacks
-//! the commit.*
+//! **Invariant.** *After [`commit`] has returned, no node that has answered it serves an entry that
+//! lacks the commit.*
 //!
-//! 1. A commit first waits for a barrier. If that fails or takes too long, its node tells all members to
-//!    *bypass* their entries. This needs neither Raft nor the feed leader, whose absence may be the cause.
+//! 1. A commit first waits for a barrier. If that fails or takes too long, its node tells all
+//!    members to *bypass* their entries. This needs neither Raft nor the feed leader, whose absence
+//!    may be the cause.
 //! 2. A node that bypasses keeps its entries, but loads each key that is read again, as for
 //!    `reads = "current"`. Concurrent reads share these loads. Learned queries go to Postgres.
-//! 3. Each node ends its bypass by itself, when a barrier of its own has passed that began after the last
-//!    such message.
-//! 4. Until then, each node that bypasses repeats the message, for members that were silent or have started.
+//! 3. Each node ends its bypass by itself, when a barrier of its own has passed that began after
+//!    the last such message.
+//! 4. Until then, each node that bypasses repeats the message, for members that were silent or have
+//!    started.
 //! 5. If a member is silent, the commit outlasts the last barrier of every port.
 
 use std::convert::Infallible;
@@ -33,8 +35,8 @@ use crate::cache::Cache;
 /// The request to bypass. Earlier releases answer it with nothing.
 pub const REQUEST: [u8; 2] = [PeerTopic::Sync as u8, u8::MAX - 2];
 
-/// The longest wait of a commit for its barrier, and for the members. A port gives a commit one second,
-/// of which a sidecar may need the rest to find a node.
+/// The longest wait of a commit for its barrier, and for the members. A port gives a commit one
+/// second, of which a sidecar may need the rest to find a node.
 const BARRIER_WAIT: Duration = Duration::from_millis(500);
 const MEMBERS_WAIT: Duration = Duration::from_millis(200);
 
@@ -72,8 +74,8 @@ impl BypassState {
     }
 }
 
-/// Waits until the commits so far have taken effect, and returns their position. If that takes too long,
-/// lets all nodes bypass their entries, and returns 0.
+/// Waits until the commits so far have taken effect, and returns their position. If that takes too
+/// long, lets all nodes bypass their entries, and returns 0.
 ///
 /// # Errors
 /// Only [`SyncError::NothingCached`].

@@ -57,8 +57,8 @@ pub async fn sync(cache: &Cache, scope: Scope, limit: Duration) -> Result<(), Sy
     sync_to(cache, scope, limit).await.map(drop)
 }
 
-/// As [`sync`]. For [`Scope::Ports`], it returns a [position](forebay_origin::Snapshot::position) up to
-/// which all commits have taken effect, or 0.
+/// As [`sync`]. For [`Scope::Ports`], it returns a [position](forebay_origin::Snapshot::position)
+/// up to which all commits have taken effect, or 0.
 ///
 /// # Errors
 /// As for [`sync`].

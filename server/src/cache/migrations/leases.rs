@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use forebay_feed::Threatened;
 use forebay_origin::AsideRequest;
 
-/// A port renews its lease several times within this time. After it, a dead port costs no more hits.
+/// A port renews its lease several times within this time. After it, a dead port costs no more
+/// hits.
 const LEASE_TIME: Duration = Duration::from_secs(6);
 
 /// The most leases. Each belongs to an open transaction that alters a table.
@@ -23,7 +24,8 @@ struct Lease {
 }
 
 impl Leases {
-    /// Adds objects to a lease, or ends it if there are none. Returns false if there is no lease afterwards.
+    /// Adds objects to a lease, or ends it if there are none. Returns false if there is no lease
+    /// afterwards.
     pub(super) fn set(&mut self, id: u64, mut threatened: Threatened, now: Instant) -> bool {
         let former = self.0.remove(&id);
         if threatened.is_empty() || self.0.len() >= MAX_LEASES {
@@ -40,8 +42,8 @@ impl Leases {
         }
     }
 
-    /// Renews or ends a lease, and returns whether it is about the whole database. `None` if the request
-    /// has conflicts that the catalog must be asked about.
+    /// Renews or ends a lease, and returns whether it is about the whole database. `None` if the
+    /// request has conflicts that the catalog must be asked about.
     pub(super) fn renew(&mut self, request: &AsideRequest, now: Instant) -> Option<bool> {
         if request.conflicts.is_empty() {
             return Some(self.0.remove(&request.lease).is_some_and(|lease| lease.threatened.is_database));

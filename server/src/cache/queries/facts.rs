@@ -1,4 +1,5 @@
-//! The facts about the database that the Postgres ports ask for. All ports of a node share one query.
+//! The facts about the database that the Postgres ports ask for. All ports of a node share one
+//! query.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -17,8 +18,8 @@ const LIFETIME: Duration = Duration::from_millis(900);
 pub(super) type LastFacts = tokio::sync::Mutex<Option<(Instant, DatabaseFacts)>>;
 
 impl Cache {
-    /// The facts for a port that has the hazards of the version `known`. With `is_urgent`, they are from a
-    /// query that begins after this call.
+    /// The facts for a port that has the hazards of the version `known`. With `is_urgent`, they are
+    /// from a query that begins after this call.
     ///
     /// # Errors
     /// The reason why no port can use the cache.

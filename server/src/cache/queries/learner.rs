@@ -35,8 +35,8 @@ const SHARE_OF_TIME: u32 = 10;
 /// The least time between two rounds, so that tables join the feed at a limited rate.
 const LEAST_PAUSE: Duration = Duration::from_millis(500);
 
-/// Further queries wait while the feed makes progress with the admitted ones, and for this long without
-/// any. The admitted ones stay, because an outage or a lock is not their fault.
+/// Further queries wait while the feed makes progress with the admitted ones, and for this long
+/// without any. The admitted ones stay, because an outage or a lock is not their fault.
 const FEED_TIMEOUT: Duration = Duration::from_secs(30);
 
 const LOCKED: &str = "Postgres has not parsed it in time, probably because a table is locked";
@@ -163,7 +163,8 @@ impl Learner<'_> {
         });
     }
 
-    /// Drops all queries if the database allows another feed by now, so that they come back with that one.
+    /// Drops all queries if the database allows another feed by now, so that they come back with
+    /// that one.
     async fn leave_unusable_feed(&self) -> Result<(), String> {
         let best = feed_for_queries(self.origin.config()).await.map_err(|error| error.to_string())?;
         let (groups, now) = (self.origin.groups(), Instant::now());

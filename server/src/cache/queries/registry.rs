@@ -32,8 +32,8 @@ const DISPLACEABLE_AFTER: Duration = Duration::from_secs(300);
 const FIRST_REFUSAL: Duration = Duration::from_secs(60);
 const LONGEST_REFUSAL: Duration = Duration::from_secs(3600);
 
-/// The time until a query gets another chance if a lock, a migration or an outage may be the cause of
-/// its failure. It never doubles.
+/// The time until a query gets another chance if a lock, a migration or an outage may be the cause
+/// of its failure. It never doubles.
 const SHORT_REFUSAL: Duration = Duration::from_secs(2);
 
 /// The estimated bytes of a query's group, plan and task, which count in addition to its text.
@@ -300,8 +300,8 @@ impl Entry {
         }
     }
 
-    /// A lock or a migration looks like a failure of the query, so the first one is excused. The next
-    /// admission waits for the lock, because Postgres parses the query.
+    /// A lock or a migration looks like a failure of the query, so the first one is excused. The
+    /// next admission waits for the lock, because Postgres parses the query.
     fn fail(&mut self, reason: String, now: Instant) {
         if self.is_suspect {
             self.refuse(reason, now);
@@ -333,8 +333,8 @@ impl Entry {
         }
     }
 
-    /// `waits` is the reason why a wanted query is not admitted yet, and `lacks` why the feed does not
-    /// cover an admitted one.
+    /// `waits` is the reason why a wanted query is not admitted yet, and `lacks` why the feed does
+    /// not cover an admitted one.
     fn listed(&self, digest: QueryDigest, waits: &str, lacks: &str, now: Instant) -> ListedQuery {
         let reason = match (self.state, &self.refusal) {
             (_, Some((reason, until))) if *until > now => Some(&**reason),

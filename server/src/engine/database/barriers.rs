@@ -4,7 +4,8 @@
 //! Such a read waits at the node that answers it, which is the owner or a replica. Requests that have
 //! arrived together share one wait, because it began after all of them were sent. If the wait fails,
 //! the owner drops the entries of the request's keys, and loads them from the primary. During a
-//! [bypass](crate::cache::freshness::bypass), it does so for all groups with barriers, and without a wait.
+//! [bypass](crate::cache::freshness::bypass), it does so for all groups with barriers, and without
+//! a wait.
 
 use std::time::Duration;
 
@@ -44,7 +45,8 @@ impl Engine {
         Ok(())
     }
 
-    /// The position of a wait for commits. If nothing is cached, it waits until all nodes know that.
+    /// The position of a wait for commits. If nothing is cached, it waits until all nodes know
+    /// that.
     pub(super) async fn conclude_sync(
         &self,
         session: &mut Session,

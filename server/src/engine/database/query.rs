@@ -1,5 +1,5 @@
-//! Runs `FOREBAY.PORT`, and `FOREBAY.QUERY` as a read of the query's key. After a wait, the request runs again from its own
-//! arguments, and finds the same key.
+//! Runs `FOREBAY.PORT`, and `FOREBAY.QUERY` as a read of the query's key. After a wait, the request
+//! runs again from its own arguments, and finds the same key.
 
 use std::time::Duration;
 

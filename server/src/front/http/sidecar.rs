@@ -1,4 +1,5 @@
-//! The health checks and the metrics of a sidecar. No route shows a statement, so none needs a password.
+//! The health checks and the metrics of a sidecar. No route shows a statement, so none needs a
+//! password.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

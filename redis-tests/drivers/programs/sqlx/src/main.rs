@@ -52,7 +52,8 @@ fn bind(query: Query, parameter: &str) -> Query {
     }
 }
 
-/// Each column's name and type, and its value as an integer or else as the bytes of the binary format.
+/// Each column's name and type, and its value as an integer or else as the bytes of the binary
+/// format.
 fn show(row: &PgRow) -> sqlx::Result<String> {
     let mut shown = String::new();
     for (index, column) in row.columns().iter().enumerate() {

@@ -1,4 +1,5 @@
-//! A hit at the Postgres port follows the client's search path and privileges, not those of Forebay's login.
+//! A hit at the Postgres port follows the client's search path and privileges, not those of
+//! Forebay's login.
 
 use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::http;

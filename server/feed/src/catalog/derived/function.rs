@@ -1,7 +1,7 @@
 //! The functions in the trees of queries, and what their results depend on.
 //!
-//! Postgres believes any function that calls itself immutable. Here a user's function counts only if
-//! its code is known, and that of each function which it may call:
+//! Postgres believes any function that calls itself immutable. Here a user's function counts only
+//! if its code is known, and that of each function which it may call:
 //!
 //! | function | is known by |
 //! |---|---|
@@ -26,8 +26,8 @@ use super::tree::Tree;
 /// The fields of nodes that name a function.
 pub(super) const FUNCTION_FIELDS: [&str; 4] = ["funcid", "opfuncid", "aggfnoid", "winfnoid"];
 
-/// The functions whose oids are in `$1`. A copy of a function numbers the arguments wrongly if an output
-/// precedes an input, so such a function gets no `source`.
+/// The functions whose oids are in `$1`. A copy of a function numbers the arguments wrongly if an
+/// output precedes an input, so such a function gets no `source`.
 pub(super) const FUNCTIONS: &str = "
     SELECT coalesce(json_object_agg(p.oid, json_build_object(
         'oid', p.oid::int8, 'name', p.proname, 'schema', s.nspname, 'sql_name', format('%I.%I', s.nspname, p.proname),
@@ -54,8 +54,9 @@ pub(super) const FUNCTIONS: &str = "
         LATERAL (SELECT is_of_user AND l.lanname = 'sql' AND p.provolatile <> 'v' AND NOT p.prosecdef AND p.proconfig IS NULL) f(is_plain)
     WHERE p.oid = ANY ($1)";
 
-/// The [`Named`] objects, in any schema, for the row `asked`. Of the functions with a name, it omits
-/// those that only rare arguments select: `age` of one value, and those that return a `timetz`.
+/// The [`Named`] objects, in any schema, for the row `asked`. Of the functions with a name, it
+/// omits those that only rare arguments select: `age` of one value, and those that return a
+/// `timetz`.
 const NAMED: &str = "
     SELECT json_build_object(
         'functions', ARRAY(SELECT oid::int8 FROM pg_catalog.pg_proc WHERE proname = ANY (functions)
@@ -94,7 +95,8 @@ pub(super) struct Function {
     pub(super) callees: Option<Vec<u32>>,
     /// The code of a user's function in SQL or PL/pgSQL.
     text: Option<String>,
-    /// The statements of a function in SQL, if it has the caller's role and settings, and is not volatile.
+    /// The statements of a function in SQL, if it has the caller's role and settings, and is not
+    /// volatile.
     pub(super) body: Option<Tree>,
     /// The signature and the text of such a function.
     source: Option<(String, String)>,

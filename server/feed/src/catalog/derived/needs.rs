@@ -8,7 +8,8 @@ use super::schema::Schema;
 use super::tree::Tree;
 use super::types::TYPE_FIELDS;
 
-/// A tree adds this to the numbers of the selected columns, because those of system columns are negative.
+/// A tree adds this to the numbers of the selected columns, because those of system columns are
+/// negative.
 const COLUMN_OFFSET: i32 = 7;
 
 /// One privilege.

@@ -1,4 +1,5 @@
-//! The parts of Postgres that are known to be safe to cache. Anything that these lists lack is a blind spot.
+//! The parts of Postgres that are known to be safe to cache. Anything that these lists lack is a
+//! blind spot.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;

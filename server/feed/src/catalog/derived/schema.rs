@@ -194,7 +194,8 @@ impl Schema {
         Ok(())
     }
 
-    /// The functions that the text of an immutable function may call. `None` if it may do more than that.
+    /// The functions that the text of an immutable function may call. `None` if it may do more than
+    /// that.
     async fn callees(&mut self, session: &mut Catalog, function: &Function) -> Result<Option<Vec<u32>>, SessionError> {
         let Some(named) = function.named(session).await? else { return Ok(None) };
         self.look_up_types(session, &named.types).await?;
@@ -208,7 +209,8 @@ impl Schema {
         Ok(())
     }
 
-    /// Finds the dependence of a function that a tree names. If that is unknown, the walk needs its body.
+    /// Finds the dependence of a function that a tree names. If that is unknown, the walk needs its
+    /// body.
     async fn examine(&mut self, session: &mut Catalog, oid: u32, use_path: &str) -> Result<(), SessionError> {
         let of_callee = |callee: &Function| match callee.own_dependence() {
             // Postgres may keep the result of an immutable function in a plan.
@@ -227,7 +229,8 @@ impl Schema {
         Ok(())
     }
 
-    /// A function, followed by all that it may call. The walk itself enters the defaults of the first one.
+    /// A function, followed by all that it may call. The walk itself enters the defaults of the
+    /// first one.
     pub(super) fn reached_from(&self, oid: u32) -> Vec<&Function> {
         let (mut reached, mut seen) = (Vec::from_iter(self.functions.get(&oid)), BTreeSet::from([oid]));
         let mut next = Vec::from_iter(reached.iter().flat_map(|it| it.callees.iter().flatten().copied()));

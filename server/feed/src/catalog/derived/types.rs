@@ -1,5 +1,5 @@
-//! The types in the trees of queries. Reading a value from a text can run code: the input functions of
-//! the type's parts, and the checks of domains.
+//! The types in the trees of queries. Reading a value from a text can run code: the input functions
+//! of the type's parts, and the checks of domains.
 
 use serde::Deserialize;
 
@@ -10,8 +10,8 @@ use super::tree::Tree;
 pub(super) const TYPE_FIELDS: [&str; 7] =
     ["vartype", "consttype", "resulttype", "funcresulttype", "typid", "funccoltypes", "coltypes"];
 
-/// The types whose oids are in `$1`. The *parts* of a type are itself, and the types of its elements,
-/// bounds and fields at any depth.
+/// The types whose oids are in `$1`. The *parts* of a type are itself, and the types of its
+/// elements, bounds and fields at any depth.
 pub(super) const TYPES: &str = "
     SELECT coalesce(json_object_agg(t.oid, json_build_object(
         'name', t.typname,

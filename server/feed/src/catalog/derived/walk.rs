@@ -2,7 +2,8 @@
 //! reads there, and the conditions that select the rows ([`Facts`]).
 //!
 //! Every node is visited, also those of unknown kinds. So no table, column or function is missed.
-//! Only known nodes give facts, and a missing fact makes a rule wider. An unknown node is a blind spot.
+//! Only known nodes give facts, and a missing fact makes a rule wider. An unknown node is a blind
+//! spot.
 
 mod arrays;
 mod calls;

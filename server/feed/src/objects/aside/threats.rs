@@ -1,5 +1,5 @@
-//! Compares the conflicts of a migration with the catalog, and with the rights of the client's role. The
-//! queries lock no table.
+//! Compares the conflicts of a migration with the catalog, and with the rights of the client's
+//! role. The queries lock no table.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +8,9 @@ use forebay_origin::internals::{SessionError, session_error};
 use sqlx::postgres::PgConnection;
 use sqlx::types::Json;
 
-/// The tables and the database that the conflicts `$2` of the login `$1` threaten. `actors` are the roles
-/// to which the login can switch. A table counts with its parents and its children, because the
-/// publication can name any of them.
+/// The tables and the database that the conflicts `$2` of the login `$1` threaten. `actors` are the
+/// roles to which the login can switch. A table counts with its parents and its children, because
+/// the publication can name any of them.
 const THREATENED: &str = "
     WITH RECURSIVE conflicts AS (SELECT * FROM jsonb_to_recordset($2) AS h(kind text, schema name, names name[], parts name[])),
     actors AS (SELECT r.oid, r.rolsuper OR r.rolcreatedb AS may_create FROM pg_catalog.pg_roles r, pg_catalog.pg_roles login
@@ -45,7 +45,8 @@ const THREATENED: &str = "
 /// The objects for which Forebay must step aside.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Threatened {
-    /// The oids of the tables. They need not be published, because a group may need one at any moment.
+    /// The oids of the tables. They need not be published, because a group may need one at any
+    /// moment.
     pub tables: BTreeSet<i64>,
     /// True if no node may keep a session in the database.
     pub is_database: bool,

@@ -91,9 +91,10 @@ impl Follower {
         aside.is_muted() || catalog.tables.get(name).is_some_and(|table| aside.has(table.oid))
     }
 
-    /// Shows in the feed's status which groups lack their tables because of a migration, and returns true
-    /// if there are any. The next transaction of a migration may lock the table before the feed has
-    /// published it again. So a group stays among them while the feed's refusal is passing.
+    /// Shows in the feed's status which groups lack their tables because of a migration, and
+    /// returns true if there are any. The next transaction of a migration may lock the table before
+    /// the feed has published it again. So a group stays among them while the feed's refusal is
+    /// passing.
     fn note_aside(&self, publication: &Publication, catalog: &CatalogSnapshot, refusal: Option<&Refusal>) -> bool {
         let own = publication.lacking.iter().filter(|name| self.is_aside(name, catalog));
         let mut groups = catalog.groups_of(&own.cloned().collect());

@@ -143,7 +143,8 @@ impl Publication {
         entries.fold(self.found.stamp.clone(), |stamp, entry| format!("{stamp} {}", entry.oid))
     }
 
-    /// Leaves out the steps that would publish a table which is aside. Returns true if any step is left.
+    /// Leaves out the steps that would publish a table which is aside. Returns true if any step is
+    /// left.
     pub(super) fn spare(&mut self, aside: &AsideTables, catalog: &CatalogSnapshot) -> bool {
         let is_aside = |name: &TableName| catalog.tables.get(name).is_some_and(|table| aside.has(table.oid));
         let is_muted = self.existed && aside.is_muted();
@@ -227,8 +228,8 @@ impl Publication {
         Ok(())
     }
 
-    /// Takes all tables out of the publication `name`, without locking any. Returns false if a feed has
-    /// not created it, or if the database refuses.
+    /// Takes all tables out of the publication `name`, without locking any. Returns false if a feed
+    /// has not created it, or if the database refuses.
     pub(crate) async fn replace_by_empty(connection: &mut PgConnection, name: &str) -> Result<bool, SessionError> {
         if !Published::look_up(connection, name).await?.is_some_and(|published| published.is_replaceable()) {
             return Ok(false);

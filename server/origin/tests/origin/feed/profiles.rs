@@ -1,4 +1,5 @@
-//! The feeds follow a query of the Postgres port with the search path and the privileges of its client.
+//! The feeds follow a query of the Postgres port with the search path and the privileges of its
+//! client.
 
 use forebay_feed::{ChangeFeed, FeedConfig, FeedEvent};
 use forebay_origin::{Feed, LearnedQuery, Origin, Profile};
@@ -64,7 +65,8 @@ impl Followed {
         let deciding = async {
             while !self.is_covered(&name) && self.refusal(&name).is_none() {
                 self.barrier().await;
-                // A feed that is not following refuses a barrier without a wait, so its task would never run.
+                // A feed that is not following refuses a barrier without a wait, so its task would
+                // never run.
                 tokio::task::yield_now().await;
             }
         };

@@ -14,7 +14,8 @@ use crate::cache::Cache;
 use crate::cache::freshness::epoch;
 use crate::core::member::level::require_release;
 
-/// Waits for the barriers of the feeds. The caller sets a time limit. Only [`Scope::Ports`] gets a position.
+/// Waits for the barriers of the feeds. The caller sets a time limit. Only [`Scope::Ports`] gets a
+/// position.
 ///
 /// # Errors
 /// [`SyncError::NoLeader`] if this node is not the feed leader. Errors that follow from the groups
@@ -132,9 +133,9 @@ fn suspended(cache: &Cache) -> BTreeSet<String> {
     agreed
 }
 
-/// The groups that a feed excludes for errors of their own, or for a migration that is under way. A group
-/// with `write` is not among them, because it must keep written values. Neither is a broken group of
-/// `--tables`, which the node replaces or removes within seconds.
+/// The groups that a feed excludes for errors of their own, or for a migration that is under way. A
+/// group with `write` is not among them, because it must keep written values. Neither is a broken
+/// group of `--tables`, which the node replaces or removes within seconds.
 pub(crate) fn suspendable(cache: &Cache, feed: Feed) -> BTreeSet<String> {
     let (Some(origin), Some(view)) = (&cache.origin, cache.freshness.view_of(feed)) else { return BTreeSet::new() };
     if cache.core.member().is_some_and(|it| require_release(&it.state(), levels::SUSPENDED_GROUPS, "").is_err()) {

@@ -1,6 +1,7 @@
-//! A learned query has `= ANY ($1)` in the place of its client's `IN ($1, $2)`. Postgres converts the
-//! values of `IN` to a type that they share with the column, but chooses the operator of `ANY` by both
-//! types. So a `real` column is compared with integers as `real` by one, and as `double precision` by the other.
+//! A learned query has `= ANY ($1)` in the place of its client's `IN ($1, $2)`. Postgres converts
+//! the values of `IN` to a type that they share with the column, but chooses the operator of `ANY`
+//! by both types. So a `real` column is compared with integers as `real` by one, and as
+//! `double precision` by the other.
 
 use super::{Source, Walk};
 use crate::catalog::derived::tree::Tree;

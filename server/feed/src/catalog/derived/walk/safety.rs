@@ -9,7 +9,8 @@ use crate::catalog::derived::safe::{self, Dependence};
 use crate::catalog::derived::tree::Tree;
 use crate::catalog::derived::types::Type;
 
-/// The values of `op` in a `SQLVALUEFUNCTION` for roles, the database and the schema. The lower ones are times.
+/// The values of `op` in a `SQLVALUEFUNCTION` for roles, the database and the schema. The lower
+/// ones are times.
 const VALUES_OF_LOGIN: std::ops::RangeInclusive<u32> = 9..=14;
 
 /// The oids of the integers, `numeric`, `date`, `time`, `timestamp` and `timestamptz`.
@@ -83,8 +84,8 @@ impl<'t> Walk<'t> {
         }
     }
 
-    /// Postgres turns `'today'::date` into a constant whenever it parses the text. So this is for the
-    /// `tree` of a text that has such a string.
+    /// Postgres turns `'today'::date` into a constant whenever it parses the text. So this is for
+    /// the `tree` of a text that has such a string.
     pub(super) fn check_literals(&mut self, tree: &Tree) {
         let is_time = |node: &Tree| self.described(node.number("consttype")).is_some_and(Type::reads_clock);
         if tree.nodes().any(|node| is_time(node) && !node.has("constisnull")) {
