@@ -148,6 +148,7 @@ fn schema() -> String {
 
 /// Runs each migration on a table whose query is cached.
 fn migrate_learned(site: &Site) {
+    assert_eq!(site.node.connect().command("DEBUG LEARN-AT-FIRST-SIGHT"), Reply::ok());
     let mut session = site.session("postgres", "shop");
     let queries = tables().flat_map(|(name, case)| case.tables(&name)).map(|table| query(&table));
     session.await_hits(&site.database, &Vec::from_iter(queries));

@@ -88,7 +88,14 @@ impl Origin {
             let reloaded_at = reloaded_at.parse().map_err(|_| unreadable())?;
             Ok(DatabaseFacts { identity, defaults, reloaded_at, version, hazards })
         };
-        self.ask(self.targets_of_queries(), question).boxed()
+        async move {
+            let facts = self.ask(self.targets_of_queries(), question).await?;
+            if former.is_none_or(|former| former.identity != facts.identity) {
+                self.check_login_of_queries().await?;
+            }
+            Ok(facts)
+        }
+        .boxed()
     }
 
     /// Lets Postgres parse the query of a learned group as a statement of its own. Nothing is run.

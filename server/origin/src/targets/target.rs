@@ -42,8 +42,6 @@ const BRIEF_LIFETIME: Duration = Duration::from_secs(2);
 /// The time limit for closing one connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-const NO_SETTINGS: &str = "a replica needs the settings of the primary, which has not answered since the node started";
-
 /// One database.
 #[derive(Debug)]
 pub struct Target {
@@ -132,7 +130,6 @@ impl Target {
     /// it.
     pub fn connect(&self) -> BoxFuture<'_, Result<OriginSession, SessionError>> {
         Box::pin(async move {
-            // A check stores no value, so it goes on without the primary's settings.
             self.lacks_settings().await;
             Ok(self.log_in().await?.0)
         })
@@ -186,14 +183,13 @@ impl Target {
     pub(super) async fn open(&self, _place: Place) -> Result<Connection, SessionError> {
         let is_primary = self.role() == TargetRole::Primary;
         let logging_in = async {
-            if self.lacks_settings().await {
-                return Err(SessionError::Unreachable(NO_SETTINGS.to_owned()));
-            }
-            self.log_in().await
+            let lacks_settings = self.lacks_settings().await;
+            self.log_in().await.map(|login| (login, lacks_settings))
         };
-        let (session, generation) = within(self.login_limit(), logging_in).await?;
+        let ((session, generation), lacks_settings) = within(self.login_limit(), logging_in).await?;
         let now = Instant::now();
-        let reader_until = self.state.lock().note_server(is_primary && session.is_of_standby(), now);
+        // Both kinds of sessions only stand in until the primary answers, so they are short-lived.
+        let reader_until = self.state.lock().note_server(lacks_settings || is_primary && session.is_of_standby(), now);
         let _established = Arc::clone(&self.established);
         Ok(Connection { session, generation, opened_at: now, idle_since: now, reader_until, _place, _established })
     }

@@ -117,15 +117,22 @@ async fn a_replica_loads_with_the_settings_of_the_primary() {
 }
 
 #[tokio::test]
-async fn a_replica_is_not_used_before_the_primary_has_answered() {
+async fn a_replica_gets_the_settings_of_a_primary_that_was_down_at_the_start() {
     let mut postgres = shop::postgres().await;
-    let standby = postgres.standby().await;
+    let standby = postgres.standby_with(&[("bytea_output", "escape")]).await;
     postgres.catch_up(&standby).await;
     let config = OriginConfig { replicas: vec![standby.url("postgres")], ..shop::long_timeout(&postgres) };
     postgres.stop().await;
-    let origin = shop::origin(config, vec![shop::names()]).await;
-    assert!(load(&origin, "name:1").await.is_err());
+    let sql = "SELECT concat('a'::bytea) FROM products WHERE id = $1";
+    let origin = shop::origin(config, vec![shop::group("all", "all:{id}", sql, "string")]).await;
+    wait_until_loadable(&origin, "all:1").await;
+    let without_primary = load(&origin, "all:1").await.unwrap().value;
     postgres.start_again().await;
-    wait_until_loadable(&origin, "name:1").await;
+    let has_changed = async {
+        while !load(&origin, "all:1").await.is_ok_and(|it| it.target == REPLICA && it.value != without_primary) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), has_changed).await.expect("the replica gets the settings");
     origin.close().await;
 }
