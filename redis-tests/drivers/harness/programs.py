@@ -86,6 +86,16 @@ def untyped_bytes(scene: list[Step]) -> list[Step]:
     return cached + others
 
 
+def described_numbers(scene: list[Step]) -> list[Step]:
+    """For numbers and NULLs, postgres.js describes its statement within the read's batch, which the port relays."""
+
+    def is_relayed(step: Step) -> bool:
+        types = {field.partition(":")[0] for field in step.request[2:]}
+        return step.source is Source.CACHE and bool(types) and types <= {"int", "float", "null"}
+
+    return [replace(step, source=Source.ANY) if is_relayed(step) else step for step in scene]
+
+
 def python(name: str, *arguments: str) -> list[str | Path]:
     return [sys.executable, SOURCES / "python" / name, *arguments]
 
@@ -121,7 +131,8 @@ PROGRAMS = {
         f"node-postgres-{mode}": node("node_postgres.mjs", mode, untyped_bytes(WITH_COPY))
         for mode in ("unprepared", "prepared")
     },
-    **{f"postgres.js-{mode}": node("postgres_js.mjs", mode, WITH_COPY) for mode in ("prepared", "unprepared")},
+    "postgres.js-prepared": node("postgres_js.mjs", "prepared", WITH_COPY),
+    "postgres.js-unprepared": node("postgres_js.mjs", "unprepared", described_numbers(WITH_COPY)),
     **{name: long(node("orms.mjs", name, ORM_SCENE)) for name in ("knex", "drizzle", "typeorm", "sequelize")},
     "prisma": long(replace(node("orms.mjs", "prisma", ORM_SCENE), directory=CLIENTS / "drivers-prisma")),
     **{

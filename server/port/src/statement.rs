@@ -120,6 +120,16 @@ impl Statement {
         }
     }
 
+    /// Takes the types of the parameters from a statement of the same transaction, if it has the
+    /// same text.
+    pub(crate) fn inherit_types(&self, former: &Statement) {
+        if self.read.as_ref().zip(former.read.as_ref()).is_some_and(|(own, other)| Arc::ptr_eq(&own.text, &other.text))
+        {
+            let types = former.description.lock().parameters.clone();
+            self.description.lock().parameters = types;
+        }
+    }
+
     /// The bytes that it keeps alive.
     pub(crate) fn weight(&self) -> usize {
         // The description of a read is about as long as its text.

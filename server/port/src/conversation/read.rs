@@ -81,6 +81,10 @@ impl Conversation {
             || self.names.statement(Fields(&input[extended.as_ref()?.bind.clone()][HEADER + 1..]).name()?).cloned();
         match parsed.clone().or_else(bound) {
             Some(statement) if statement.read.is_some() => {
+                // asyncpg asks for the types of the parameters, and then sends the same text again.
+                if let Some(former) = self.names.statement(b"").filter(|_| self.is_unsynced && parsed.is_some()) {
+                    statement.inherit_types(former);
+                }
                 Found::Read(ReadRequest { statement, length: messages.at, extended })
             }
             _ => {

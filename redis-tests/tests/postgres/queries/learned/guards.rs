@@ -24,7 +24,11 @@ fn a_login_at_another_database_is_refused_and_logged() {
     let mut store = Store::at(database, &url, "", &["--queries", "--queries-origin", &other]);
     assert!(store.client.command("FOREBAY.PORT FACTS '' NOW").is_error("ERR"));
     let warning = "--queries-origin leads to another server or database";
-    assert!(eventually(Store::TIMEOUT, || store.server.process().output().contains(warning)));
+    let is_logged = || {
+        assert_eq!(store.client.query(NAME, ONE).rows(), None);
+        store.server.process().output().contains(warning)
+    };
+    assert!(eventually(Store::TIMEOUT, is_logged));
 }
 
 #[test]
