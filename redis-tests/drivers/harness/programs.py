@@ -155,7 +155,7 @@ PROGRAMS = {
     **{
         f"pdo-{mode}": long(Program(["php", SOURCES / "php/pdo.php", mode], scene, "?"))
         for mode, scene in {
-            "prepared": WITH_COPY,
+            "prepared": untyped_bytes(WITH_COPY),
             "unprepared": untyped_bytes(WITH_COPY),
             "emulated": WITH_COPY,
         }.items()
