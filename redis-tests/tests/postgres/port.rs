@@ -5,7 +5,7 @@
 //! | `results`, `conversations` | each reply is one that Postgres could have sent |
 //! | `sessions`, `transactions` | the role, the settings and the transaction of a connection |
 //! | `commits` | a commit that has returned is visible, and time does not go back |
-//! | `logins`, `limits` | who gets in, and what input costs |
+//! | `logins`, `limits` | authentication, and the limits on input and memory |
 //! | `sidecar` | no statement depends on the nodes |
 
 mod commits;

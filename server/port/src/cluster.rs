@@ -50,7 +50,7 @@ pub trait Link: Send {
     -> Option<Pending<'a>>;
 }
 
-/// What a request does if the nodes are silent.
+/// The behaviour of a request while the nodes are silent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
     /// It fails, because Postgres can answer instead.

@@ -72,7 +72,7 @@ struct Login<'l> {
     may_bind: bool,
 }
 
-/// What Postgres has reported about a new session.
+/// The parameters and the cancel key of a new session.
 #[derive(Default)]
 struct Welcome {
     /// The bodies of its `ParameterStatus` messages.

@@ -85,7 +85,7 @@ enum ChangedSettings {
     Mixed,
 }
 
-/// What the port knows about a session before a read.
+/// The verdict on a session before a read.
 pub(crate) enum Fitness {
     /// The cache may answer it, with this profile.
     Known(Arc<KnownSession>),

@@ -29,7 +29,7 @@ pub(super) struct Names {
     pub(super) owed_portal: Owed,
 }
 
-/// What Postgres must get before the client uses an unnamed statement or portal.
+/// The messages that Postgres needs before the client uses an unnamed statement or portal.
 #[derive(Default)]
 pub(super) enum Owed {
     #[default]

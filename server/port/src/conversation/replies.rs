@@ -14,7 +14,7 @@ use crate::statement::Statement;
 use crate::statement::effect::Change;
 use crate::texts::Verified;
 
-/// What must happen before the client gets the replies.
+/// The signs and commits in replies. The port handles them before the client gets the replies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Findings {
     /// They may show another session's commit.

@@ -19,7 +19,7 @@ pub(crate) enum Need {
         table: u32,
         /// `None` for any column, as for `count(*)`.
         column: Option<i32>,
-        /// The owner of the view that reads the table, who needs the privilege instead of the role.
+        /// If a view reads the table, its owner needs the privilege instead of the role.
         owner: Option<u32>,
     },
     Execute(u32),

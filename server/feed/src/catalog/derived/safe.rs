@@ -48,7 +48,7 @@ const NODES: &str = "AGGREF ALIAS ARRAYCOERCEEXPR ARRAYEXPR BOOLEANTEST BOOLEXPR
     SQLVALUEFUNCTION SUBLINK SUBSCRIPTINGREF TABLEFUNC TABLESAMPLECLAUSE TARGETENTRY VAR WHEN WINDOWCLAUSE WINDOWFUNC \
     XMLEXPR";
 
-/// What a function's result depends on, besides its arguments. Later ones include the earlier ones.
+/// A function's inputs besides its arguments. Later variants include the earlier ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Dependence {
     Nothing,
