@@ -17,6 +17,7 @@ use forebay_advisor::{Following, ServedTables};
 use forebay_cluster::state::{ClusterState, StateChange, Subject};
 use forebay_feed::{FeedPosition, FeedState};
 use forebay_origin::{Diagnostic, Feed, GroupConfig, Origin, Reads};
+use futures_util::FutureExt;
 use tracing::{info, warn};
 
 use super::Sources;
@@ -30,6 +31,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The same while the feeds are paused.
 const PAUSED_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The longest listing while the feeds are paused. A listing has several sessions. The login of one
+/// waits for a `DROP DATABASE`, which waits 5 s for the others and then fails.
+const PAUSED_LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause after a check is at least this many times as long as the check. It reads the whole
 /// catalog, which takes a while with thousands of tables.
@@ -156,9 +161,14 @@ async fn list(driver: &CacheDriver, origin: &Origin, announced: Option<&str>) ->
     let Some(selection) = &cache.groups.tables else { return Ok(ServedTables::default()) };
     let mut selection = selection.lock().await;
     let own = cache.groups.sources.lock().await.own.clone();
-    let served = forebay_advisor::serve_tables(origin.config(), &selection, &own)
-        .await
-        .map_err(|error| error.into_diagnostics())?;
+    let served = tokio::select! {
+        served = forebay_advisor::serve_tables(origin.config(), &selection, &own) => {
+            served.map_err(|error| error.into_diagnostics())?
+        }
+        () = origin.await_pause().then(|()| tokio::time::sleep(PAUSED_LISTING_TIMEOUT)) => {
+            return Err(vec![Diagnostic::unplaced("tables", "the listing takes too long for paused feeds", "")]);
+        }
+    };
     *selection = selection.after(&served);
     if announced.is_none() && cache.core.may_hold_tables() {
         let keys = |group: &GroupConfig| (group.key.to_string(), group.key_types.clone());
