@@ -18,8 +18,8 @@ const SCHEMA: &str = "CREATE TABLE items (id int PRIMARY KEY, name text);
     INSERT INTO items SELECT id, repeat('x', 64) FROM generate_series(1, 1000) id";
 
 /// The scripts of pgbench. The first one is never cached.
-const RELAYED: &str = "\\set id random(1, 1000)\nSELECT name, random() FROM items WHERE id = :id";
-const CACHED: &str = "\\set id random(1, 1000)\nSELECT name FROM items WHERE id = :id";
+const RELAYED: &str = "\\set id random(1, 1000)\nSELECT name, random() FROM items WHERE id = :id;\n";
+const CACHED: &str = "\\set id random(1, 1000)\nSELECT name FROM items WHERE id = :id;\n";
 
 /// Measures the Postgres port with pgbench.
 #[derive(clap::Args)]
@@ -100,7 +100,8 @@ impl Load {
         let (mut command, Load { clients, requests }) = (Command::new(program("pgbench")), self);
         let each = requests / clients;
         command.args(
-            format!("-n -f - -h 127.0.0.1 -U postgres -p {port} -M {protocol} -c {clients} -t {each}").split(' '),
+            format!("-n -f - -h 127.0.0.1 -U postgres -p {port} -M {protocol} -c {clients} -t {each} postgres")
+                .split(' '),
         );
         self.measure(process, || {
             let report = output(command, script);
