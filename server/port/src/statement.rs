@@ -4,23 +4,26 @@
 //! |---|---|
 //! | `effect` | what a text can do to the database and to its session |
 //! | `lift` | turns the values in a text into parameters |
+//! | `template` | recognizes a text that was lifted before with other values |
 //! | `parameters` | writes the values of a `Bind` into a key |
 
 pub(crate) mod effect;
 mod lift;
 pub(crate) mod parameters;
+pub(crate) mod template;
 
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_origin::{ConflictScanner, MAX_TEXT, Token, is_select, tokens};
+use forebay_origin::{ConflictScanner, MAX_TEXT, is_select, tokens};
 use parking_lot::Mutex;
 
 use crate::cluster::facts::Knowledge;
 use crate::session::History;
-use crate::texts::{Text, Texts};
+use crate::texts::Texts;
 use effect::Effect;
+use template::LiftedRead;
 
 /// The estimated bytes of a statement besides its texts.
 const BYTES_BESIDE_TEXT: usize = 512;
@@ -44,14 +47,7 @@ pub(crate) struct Statement {
 
 /// One SELECT with a FROM.
 pub(crate) struct Read {
-    pub(crate) text: Arc<Text>,
-    /// The number of parameters that the client binds. The lifted values follow them.
-    pub(crate) parameters: usize,
-    /// The lifted values in JSON, with commas between them.
-    pub(crate) values: Vec<u8>,
-    /// True if a string may be a time or an amount, which Postgres reads with the settings at the
-    /// `Parse`.
-    pub(crate) depends_on_parse: bool,
+    pub(crate) lifted: LiftedRead,
     /// The state of the session at the `Parse`.
     pub(crate) parsed_in: Option<History>,
     pub(crate) parsed_at: Instant,
@@ -83,18 +79,24 @@ impl Statement {
     }
 
     /// `types` has the oids that the client has given its first parameters.
-    pub(crate) fn read(sql: &[u8], types: Vec<u32>, reader: Reader<'_>) -> Arc<Statement> {
+    pub(crate) fn read(sql: &[u8], types: &[u32], reader: Reader<'_>) -> Arc<Statement> {
         let is_certain = |sql: &&str| reader.has_standard_strings || sql.is_ascii() && !sql.contains('\\');
-        let Some(tokens) = str::from_utf8(sql).ok().filter(is_certain).and_then(|sql| tokens(sql).ok()) else {
-            return Statement::unknown();
-        };
+        let Some(text) = str::from_utf8(sql).ok().filter(is_certain) else { return Statement::unknown() };
         let serial = reader.knowledge.map_or(0, |knowledge| knowledge.hazards_serial);
-        Arc::new(if sql.len() <= MAX_TEXT && is_select(&tokens) && tokens.iter().any(|token| token.is("from")) {
-            Statement { read: Some(Read::of(&tokens, types, reader)), ..Statement::with(Effect::read(), serial) }
-        } else {
-            let effect = Effect::of(&tokens, reader.knowledge.map(|knowledge| &*knowledge.hazards));
-            Statement { ddl: effect.migrates.then(|| ddl(sql)).flatten(), ..Statement::with(effect, serial) }
-        })
+        let of_read = |lifted| {
+            let read = Some(Read { lifted, parsed_in: reader.history, parsed_at: Instant::now() });
+            Arc::new(Statement { read, ..Statement::with(Effect::read(), serial) })
+        };
+        let (templates, fits) = (&reader.texts.templates, sql.len() <= MAX_TEXT);
+        if let Some(lifted) = fits.then(|| templates.find(text, types)).flatten() {
+            return of_read(lifted);
+        }
+        let Ok(tokens) = tokens(text) else { return Statement::unknown() };
+        if fits && is_select(&tokens) && tokens.iter().any(|token| token.is("from")) {
+            return of_read(templates.lift(text, &tokens, types, reader.texts));
+        }
+        let effect = Effect::of(&tokens, reader.knowledge.map(|knowledge| &*knowledge.hazards));
+        Arc::new(Statement { ddl: effect.migrates.then(|| ddl(sql)).flatten(), ..Statement::with(effect, serial) })
     }
 
     /// A statement on a connection that is only relayed. It may still be about the cached database.
@@ -115,7 +117,7 @@ impl Statement {
     pub(crate) fn is_hazardous(&self, knowledge: Option<&Knowledge>) -> bool {
         match (&self.read, knowledge) {
             (_, None) => self.effect.shows,
-            (Some(read), Some(knowledge)) => read.text.has_hazard(knowledge),
+            (Some(read), Some(knowledge)) => read.lifted.text.has_hazard(knowledge),
             (None, Some(knowledge)) => self.effect.shows && knowledge.hazards_serial != self.hazards_serial,
         }
     }
@@ -123,7 +125,11 @@ impl Statement {
     /// Takes the types of the parameters from a statement of the same transaction, if it has the
     /// same text.
     pub(crate) fn inherit_types(&self, former: &Statement) {
-        if self.read.as_ref().zip(former.read.as_ref()).is_some_and(|(own, other)| Arc::ptr_eq(&own.text, &other.text))
+        if self
+            .read
+            .as_ref()
+            .zip(former.read.as_ref())
+            .is_some_and(|(own, other)| Arc::ptr_eq(&own.lifted.text, &other.lifted.text))
         {
             let types = former.description.lock().parameters.clone();
             self.description.lock().parameters = types;
@@ -133,29 +139,11 @@ impl Statement {
     /// The bytes that it keeps alive.
     pub(crate) fn weight(&self) -> usize {
         // The description of a read is about as long as its text.
-        let of_read = self.read.as_ref().map_or(0, |read| 2 * read.text.sql.len() + read.values.len());
+        let of_read = self.read.as_ref().map_or(0, |read| 2 * read.lifted.text.sql.len() + read.lifted.values.len());
         BYTES_BESIDE_TEXT + of_read + self.ddl.as_ref().map_or(0, |ddl| ddl.len())
     }
 }
 
 fn ddl(sql: &[u8]) -> Option<Box<str>> {
     str::from_utf8(sql).ok().filter(|sql| ConflictScanner::matters(sql)).map(Box::from)
-}
-
-impl Read {
-    fn of(tokens: &[Token<'_>], mut types: Vec<u32>, reader: Reader<'_>) -> Read {
-        let highest = tokens.iter().filter_map(Token::parameter).max().map_or(0, |index| index + 1);
-        let parameters = types.len().max(highest);
-        types.resize(parameters, 0);
-        let lifted = lift::lift(tokens, types);
-        let has_digit = |token: &Token<'_>| token.is_string() && token.text.bytes().any(|byte| byte.is_ascii_digit());
-        Read {
-            text: reader.texts.text(lifted.sql, lifted.types),
-            parameters,
-            values: lifted.values,
-            depends_on_parse: tokens.iter().any(has_digit),
-            parsed_in: reader.history,
-            parsed_at: Instant::now(),
-        }
-    }
 }

@@ -16,6 +16,7 @@ use smallvec::SmallVec;
 use crate::cluster::facts::Knowledge;
 use crate::moment::Moment;
 use crate::session::KnownSession;
+use crate::statement::template::Templates;
 
 /// The most bytes of all texts and variants. At this limit, all are forgotten.
 const MAX_BYTES: usize = 32 << 20;
@@ -27,6 +28,7 @@ const BYTES_BESIDE_TEXT: usize = 256;
 pub(crate) struct Texts {
     texts: DashMap<(String, Vec<u32>), Arc<Text>, RandomState>,
     variants: DashMap<Box<[u8]>, Arc<Variant>, RandomState>,
+    pub(crate) templates: Templates,
     bytes: AtomicUsize,
     serials: AtomicU64,
 }
@@ -124,6 +126,7 @@ impl Texts {
             self.bytes.store(0, Relaxed);
             self.texts.clear();
             self.variants.clear();
+            self.templates.clear();
         }
     }
 }

@@ -65,6 +65,13 @@ pub fn tokens(sql: &str) -> Result<Vec<Token<'_>>, TokenError> {
 }
 
 impl<'t> Token<'t> {
+    /// The token with which `sql` begins. `None` for a blank or a comment.
+    #[inline]
+    pub fn first(sql: &'t str) -> Option<Token<'t>> {
+        let (length, kind) = next(Some(sql.as_bytes()).filter(|sql| !sql.is_empty())?).ok()?;
+        Some(Token { text: &sql[..length], kind: kind?, is_spaced: false })
+    }
+
     /// True if it is one of the words in `list`, which has spaces between them.
     pub fn is_among(&self, list: &str) -> bool {
         self.kind == TokenKind::Word && list.split(' ').any(|word| self.is(word))

@@ -65,11 +65,11 @@ impl Connection {
         };
         let switches = knowledge.switches;
         if switches.learns_at_first_sight {
-            Box::pin(self.shared.await_admission(&read.text, &variant, &key)).await;
+            Box::pin(self.shared.await_admission(&read.lifted.text, &variant, &key)).await;
         }
         let is_verified = variant.verified.load().is_some() || switches.learns_at_first_sight;
         if !variant.is_cached.load(Relaxed) {
-            self.shared.offer_later(&read.text, &variant, key);
+            self.shared.offer_later(&read.lifted.text, &variant, key);
         } else if is_verified && self.fetch(&variant, &key, switches).await {
             self.deliver(request, variant, switches);
             return Ok(());
@@ -87,7 +87,7 @@ impl Connection {
     ) -> Result<Option<Arc<KnownSession>>, InvalidLength> {
         let mut fitness = self.conversation.session.fitness(&self.shared.sessions, knowledge.epoch);
         let has_failed = self.failed_probe_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_PROBE);
-        let is_promising = || read.text.was_cached.load(Relaxed) || !read.text.pause.is_on();
+        let is_promising = || read.lifted.text.was_cached.load(Relaxed) || !read.lifted.text.pause.is_on();
         if matches!(fitness, Fitness::NeedsProbe) && is_promising() && !has_failed {
             Box::pin(self.probe()).await?;
             fitness = self.conversation.session.fitness(&self.shared.sessions, knowledge.epoch);
@@ -116,14 +116,14 @@ impl Connection {
     /// The query and the key of a read. `None` if it cannot be cached now.
     #[inline]
     fn key(&mut self, request: &ReadRequest, read: &Read, session: &KnownSession) -> Option<(Arc<Variant>, QueryKey)> {
-        let binding = request.binding(&self.client.input).filter(|binding| binding.count == read.parameters)?;
-        if read.depends_on_parse && !request.has_text() {
+        let binding = request.binding(&self.client.input).filter(|binding| binding.count == read.lifted.parameters)?;
+        if read.lifted.depends_on_parse && !request.has_text() {
             let at_parse = self.shared.sessions.get(&read.parsed_in?)?;
             (at_parse.profile_digest == session.profile_digest).then_some(())?;
         }
         let formats: SmallVec<[i16; 32]> = binding.result_formats().collect();
         let description = request.statement.description.lock();
-        let variant = self.shared.texts.variant(&read.text, session, &description.parameters, &formats);
+        let variant = self.shared.texts.variant(&read.lifted.text, session, &description.parameters, &formats);
         // Postgres refuses a list of formats that does not fit the columns.
         let fits = |columns: &[u8]| columns.starts_with(&(binding.result_format_count() as u16).to_be_bytes());
         let is_unfit = || variant.verified.load().as_ref().is_some_and(|verified| !fits(&verified.columns));
@@ -134,7 +134,7 @@ impl Connection {
         json.clear();
         json.push(b'[');
         binding.write_values(&variant.types, json)?;
-        json.extend_from_slice(&read.values);
+        json.extend_from_slice(&read.lifted.values);
         json.pop_if(|last| *last == b',');
         json.push(b']');
         // `now` means the start of the client's transaction.

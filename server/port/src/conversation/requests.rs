@@ -68,7 +68,7 @@ impl Conversation {
         let (texts, history) = (&self.shared.texts, self.session.history());
         let reader = Reader { texts, knowledge, history, has_standard_strings: self.strings.are_standard() };
         match (fields.string(), if tag == b'P' { fields.oids() } else { Some(Vec::new()) }) {
-            (Some(sql), Some(types)) if fields.is_empty() && self.is_cached => Statement::read(sql, types, reader),
+            (Some(sql), Some(types)) if fields.is_empty() && self.is_cached => Statement::read(sql, &types, reader),
             (Some(sql), _) if !self.is_cached => Statement::of_other_database(sql),
             _ => Statement::unknown(),
         }

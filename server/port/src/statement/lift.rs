@@ -13,6 +13,8 @@
 //!    query.
 //! 4. The port answers only with the columns that Postgres has returned for a text of the client.
 
+use std::ops::Range;
+
 use forebay_origin::{Token, TokenKind};
 
 const INFERRED: u32 = 0;
@@ -41,6 +43,8 @@ pub(super) struct Lifted {
     pub(super) types: Vec<u32>,
     /// The lifted values in JSON, with commas between them.
     pub(super) values: Vec<u8>,
+    /// The tokens of each lifted value.
+    pub(super) literals: Vec<Range<usize>>,
 }
 
 /// The place of a token, within one pair of parentheses or brackets.
@@ -80,7 +84,7 @@ pub(super) fn lift<'t>(tokens: &'t [Token<'t>], types: Vec<u32>) -> Lifted {
         tokens,
         matches_columns: tokens.iter().any(|token| token.is("group") || token.is("distinct")),
         lifts_strings: !tokens.windows(2).any(has_fields),
-        lifted: Lifted { sql: String::with_capacity(8 * tokens.len()), types, values: Vec::new() },
+        lifted: Lifted { sql: String::with_capacity(8 * tokens.len()), types, ..Lifted::default() },
     };
     let (mut places, mut place, mut at, mut follows_value) = (Vec::new(), Place::default(), 0, false);
     while let Some(token) = tokens.get(at) {
@@ -144,7 +148,8 @@ impl Lifter<'_> {
         if !is_operand(before, after, place, matches!(of, INT4 | INT8 | NUMERIC)) {
             return None;
         }
-        let Lifted { sql, types, values } = &mut self.lifted;
+        let Lifted { sql, types, values, literals } = &mut self.lifted;
+        literals.push(at..at + length);
         types.push(of);
         sql.extend([" $", itoa::Buffer::new().format(types.len())]);
         values.extend((!values.is_empty()).then_some(b','));
@@ -155,17 +160,16 @@ impl Lifter<'_> {
     /// The number of tokens, the type and the JSON of the literal at the beginning.
     fn scalar(&self, rest: &[Token<'_>]) -> Option<(usize, u32, Vec<u8>)> {
         let is_cast = |at: usize| rest.get(at).is_some_and(|token| token.text == "::");
-        match rest {
+        let mut json = Vec::new();
+        let (length, of) = match rest {
             // Postgres folds the sign into the constant, unless a cast comes first.
             [sign, digits, ..] if sign.text == "-" && digits.kind == TokenKind::Number && !is_cast(2) => {
-                Some(number(2, &format!("-{}", digits.text)))
+                (2, write_number(&format!("-{}", digits.text), &mut json))
             }
-            [digits, ..] if digits.kind == TokenKind::Number => Some(number(1, digits.text)),
-            [string, ..] if string.is_string() && self.lifts_strings => {
-                Some((1, INFERRED, serde_json::to_vec(&content(string)?).ok()?))
-            }
-            _ => None,
-        }
+            [literal, ..] if self.lifts_strings || !literal.is_string() => (1, write_literal(literal, &mut json)?),
+            _ => return None,
+        };
+        Some((length, of, json))
     }
 
     /// As [`Self::scalar`], for `ARRAY[…]` with only integers, or only strings.
@@ -209,13 +213,25 @@ fn is_operand(before: &Token<'_>, after: Option<&Token<'_>>, place: Place, is_nu
             || (before.text == "(" || before.is_among("where on or")) && after.is_some_and(is_comparison))
 }
 
-fn number(length: usize, digits: &str) -> (usize, u32, Vec<u8>) {
-    let of = match digits.parse::<i64>() {
+/// Appends a number or a string as JSON, and returns its type.
+#[inline]
+pub(super) fn write_literal(literal: &Token<'_>, json: &mut Vec<u8>) -> Option<u32> {
+    match literal.kind {
+        TokenKind::Number => Some(write_number(literal.text, json)),
+        TokenKind::String => serde_json::to_writer(json, &content(literal)?).ok().map(|()| INFERRED),
+        _ => None,
+    }
+}
+
+fn write_number(digits: &str, json: &mut Vec<u8>) -> u32 {
+    json.push(b'"');
+    json.extend_from_slice(digits.as_bytes());
+    json.push(b'"');
+    match digits.parse::<i64>() {
         Ok(number) if i32::try_from(number).is_ok() => INT4,
         Ok(_) => INT8,
         Err(_) => NUMERIC,
-    };
-    (length, of, [b"\"", digits.as_bytes(), b"\""].concat())
+    }
 }
 
 /// The text of a string. `None` if it has an escape other than `\\` and `\'`.
@@ -237,7 +253,7 @@ mod tests {
     use super::*;
 
     fn lifted(sql: &str) -> (String, Vec<u32>, String) {
-        let Lifted { sql, types, values } = lift(&tokens(sql).unwrap(), Vec::new());
+        let Lifted { sql, types, values, .. } = lift(&tokens(sql).unwrap(), Vec::new());
         (sql, types, String::from_utf8(values).unwrap())
     }
 
