@@ -31,7 +31,7 @@ pub use demand::{Bypass, Offer};
 
 pub const OFF: &str = "the node runs without --queries";
 
-const EAGER_PAUSE: Duration = Duration::from_millis(10);
+const EAGER_PAUSE: Duration = Duration::from_millis(3);
 
 /// The learned queries' state at one node, besides their groups.
 #[derive(Default)]

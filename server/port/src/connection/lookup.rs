@@ -44,7 +44,7 @@ const SHARE_OF_IDLE_TIMEOUT: u32 = 16;
 /// The longest wait for a query's admission, and the interval of its offers, while the cluster
 /// learns at first sight.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
-const ADMISSION_INTERVAL: Duration = Duration::from_millis(10);
+const ADMISSION_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The buffer for replies is freed if it has grown beyond this size.
 const MAX_IDLE_REPLY: usize = 64 << 10;

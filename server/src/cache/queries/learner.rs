@@ -29,6 +29,13 @@ const QUERIES_OF_ROUND: usize = 16;
 const MAX_QUERIES: usize = 1500;
 const MAX_BYTES: usize = 8 << 20;
 
+const DISPLACEABLE_AFTER: Duration = Duration::from_secs(300);
+
+/// The limits while the node learns at first sight. A test suite has thousands of queries, and each
+/// admission takes longer the more of them stay.
+const EAGER_LIMITS: RegistryLimits =
+    RegistryLimits { queries: 128, bytes: MAX_BYTES, displaceable_after: Duration::from_secs(2) };
+
 /// Learning keeps a session of the database busy for at most one part in this many of the time.
 const SHARE_OF_TIME: u32 = 10;
 
@@ -97,10 +104,14 @@ pub(in crate::cache) async fn learn(cache: Arc<Cache>) -> Infallible {
 
 /// The limits of the learned queries. Declared groups come first.
 pub(super) fn room(cache: &Cache) -> RegistryLimits {
+    if cache.queries.is_eager.load(Relaxed) {
+        return EAGER_LIMITS;
+    }
     let declared = cache.origin.as_ref().map_or(0, |origin| origin.groups().len());
     RegistryLimits {
         queries: MAX_QUERIES.min(MAX_GROUPS.saturating_sub(declared)),
         bytes: budget::QUERIES.up_to(MAX_BYTES),
+        displaceable_after: DISPLACEABLE_AFTER,
     }
 }
 

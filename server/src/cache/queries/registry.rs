@@ -25,9 +25,6 @@ const LEAST_ERRORS: u64 = 3;
 /// A query leaves after this time without a read.
 const UNUSED_FOR: Duration = Duration::from_secs(3600);
 
-/// If another query needs its room, it leaves after this time.
-const DISPLACEABLE_AFTER: Duration = Duration::from_secs(300);
-
 /// The time until a refused query gets another chance. It doubles with each refusal.
 const FIRST_REFUSAL: Duration = Duration::from_secs(60);
 const LONGEST_REFUSAL: Duration = Duration::from_secs(3600);
@@ -74,6 +71,8 @@ pub(super) struct Refusal {
 pub(super) struct RegistryLimits {
     pub(super) queries: usize,
     pub(super) bytes: usize,
+    /// If another query needs its room, a query leaves after this time without a read.
+    pub(super) displaceable_after: Duration,
 }
 
 #[derive(Default)]
@@ -205,7 +204,7 @@ impl QueryRegistry {
     /// The texts of the learned queries that must leave.
     pub(super) fn leaving(&self, room: RegistryLimits, now: Instant) -> impl Iterator<Item = String> {
         let is_full = self.wanted(now).next().is_some() && self.next(room, now).is_empty();
-        let longest = if is_full { DISPLACEABLE_AFTER } else { UNUSED_FOR };
+        let longest = if is_full { room.displaceable_after } else { UNUSED_FOR };
         let must_leave = move |entry: &&Entry| entry.is_out(now) || now - entry.used_at >= longest;
         self.learned().filter(must_leave).map(|entry| entry.sql.clone())
     }

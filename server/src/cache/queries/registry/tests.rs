@@ -2,7 +2,8 @@ use forebay_origin::{Feed, LearnedQuery};
 
 use super::*;
 
-const ROOM: RegistryLimits = RegistryLimits { queries: 2, bytes: 1 << 20 };
+const ROOM: RegistryLimits =
+    RegistryLimits { queries: 2, bytes: 1 << 20, displaceable_after: Duration::from_secs(300) };
 
 struct Leader {
     registry: QueryRegistry,
@@ -139,7 +140,7 @@ fn a_query_that_fails_again_without_a_hit_is_refused() {
 #[test]
 fn an_unused_query_leaves_sooner_if_another_one_needs_its_room() {
     let mut leader = Leader::with(&["used", "unused"]);
-    leader.now += DISPLACEABLE_AFTER;
+    leader.now += ROOM.displaceable_after;
     leader.read("used", &reads(1, 0));
     assert_eq!(leader.leaving(), [""; 0]);
     leader.want("new", 2);
