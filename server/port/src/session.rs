@@ -218,7 +218,7 @@ impl Session {
         };
         match (&self.known, reads_committed) {
             (_, Some(false)) => Fitness::Unfit,
-            (Some(known), Some(true)) if known.facts.has_temporary_objects => Fitness::Unfit,
+            (Some(known), Some(true)) if known.facts.is_special => Fitness::Unfit,
             (Some(known), Some(true)) => Fitness::Known(Arc::clone(known)),
             _ => Fitness::NeedsProbe,
         }

@@ -45,6 +45,17 @@ fn connections_with_different_settings_each_hit_their_own_results() {
 }
 
 #[test]
+fn a_session_that_steers_the_planner_gets_the_rows_of_its_own_plan() {
+    let stage = Stage::start(ITEMS);
+    let mut client = stage.port.connect();
+    stage.port.await_hit(&mut client, READ);
+    client.sql("BEGIN; SET LOCAL enable_indexscan = off");
+    stage.port.assert_relayed(&mut client, READ);
+    client.sql("COMMIT");
+    stage.port.await_hit(&mut client, READ);
+}
+
+#[test]
 fn a_new_connection_and_a_harmless_setting_add_no_query() {
     let stage = Stage::start(ITEMS);
     let run = || {

@@ -13,9 +13,16 @@ pub(crate) const IDENTITY: &str = "pg_catalog.concat(pg_catalog.current_database
 
 pub(crate) const SCHEMAS: &str = "pg_catalog.to_json(pg_catalog.current_schemas(false))::text";
 
+/// A temporary table can hide a table of the same name.
 const HAS_TEMPORARY_OBJECTS: &str = "pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) '0' AND EXISTS (\
     SELECT FROM pg_catalog.pg_depend WHERE refclassid OPERATOR(pg_catalog.=) '2615' \
     AND refobjid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())";
+
+/// A load would run with another plan. That can change its rows: pgvector's exact search needs
+/// `enable_indexscan = off`.
+const STEERS_PLANNER: &str = "EXISTS (SELECT FROM pg_catalog.pg_settings \
+    WHERE pg_catalog.starts_with(name, 'enable_') AND setting OPERATOR(pg_catalog.<>) boot_val \
+    AND source OPERATOR(pg_catalog.=) ANY ('{user,database user,client,session}'))";
 
 /// It runs under the client's search path, so it names the schema of everything. Otherwise a client
 /// could forge its role.
@@ -25,7 +32,8 @@ static QUERY: LazyLock<String> = LazyLock::new(|| {
     let levels = ["default_transaction_isolation", "transaction_isolation"].map(setting).join(", ");
     let timeouts = ["idle_in_transaction_session_timeout", "idle_session_timeout"].map(seconds).join(", ");
     let settings = Vec::from_iter(names().map(setting)).join(", ");
-    format!("SELECT {IDENTITY}, current_user, session_user, {HAS_TEMPORARY_OBJECTS}, {levels}, {timeouts}, {settings}")
+    let is_special = format!("{HAS_TEMPORARY_OBJECTS} OR {STEERS_PLANNER}");
+    format!("SELECT {IDENTITY}, current_user, session_user, {is_special}, {levels}, {timeouts}, {settings}")
 });
 
 /// The facts of a connection that decide whether the cache may answer it, and with which entries.
@@ -36,8 +44,9 @@ pub struct SessionFacts {
     /// It has no formats.
     pub profile: Profile,
     pub session_user: String,
-    /// A temporary table can hide a table of the same name.
-    pub has_temporary_objects: bool,
+    /// True if a load could not run as this session's queries do: it has temporary objects, or has
+    /// changed one of the planner's methods.
+    pub is_special: bool,
     /// True if the default isolation level is READ COMMITTED.
     pub reads_committed: bool,
     /// The shorter of the times after which Postgres ends an idle session or transaction.
@@ -52,7 +61,7 @@ impl SessionFacts {
     /// Reads the row of [`Self::query`]. Also returns true if the present transaction is READ
     /// COMMITTED.
     pub fn read(row: &[Option<&str>]) -> Option<(SessionFacts, bool)> {
-        let [Some(identity), Some(role), Some(user), has_temporary, default, level, rest @ ..] = row else {
+        let [Some(identity), Some(role), Some(user), is_special, default, level, rest @ ..] = row else {
             return None;
         };
         let (timeouts, values) = rest.split_at_checked(2).filter(|(_, values)| values.len() == names().count())?;
@@ -69,7 +78,7 @@ impl SessionFacts {
             identity: (*identity).to_owned(),
             profile: Profile { role: (*role).to_owned(), settings, formats: Vec::new() },
             session_user: (*user).to_owned(),
-            has_temporary_objects: *has_temporary != Some("f"),
+            is_special: *is_special != Some("f"),
             reads_committed: reads_committed(default),
             idle_timeout: timeouts.filter(|timeout| !timeout.is_zero()).min(),
         };
