@@ -37,6 +37,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// Postgres.
 const KEEPALIVE: Duration = Duration::from_secs(120);
 
+/// A thread gets this many connections before the next one gets any. A thread with more
+/// connections sleeps less often, and waking it costs about as much as a request.
+const CONNECTIONS_BEFORE_NEXT_THREAD: usize = 32;
+
 thread_local! {
     static THREAD_INDEX: Cell<usize> = const { Cell::new(0) };
 }
@@ -55,16 +59,23 @@ pub struct Port {
 
 struct Acceptor {
     shared: Arc<Shared>,
-    threads: Vec<Handle>,
-    next: AtomicUsize,
+    threads: Vec<Arc<PortThread>>,
     places: Arc<Semaphore>,
     surplus: Arc<Semaphore>,
     connections: TaskTracker,
     closing: CancellationToken,
 }
 
+struct PortThread {
+    runtime: Handle,
+    connections: AtomicUsize,
+}
+
 /// Counts a connection for as long as it lives.
-struct Counted(Arc<Shared>);
+struct Counted {
+    shared: Arc<Shared>,
+    thread: Arc<PortThread>,
+}
 
 /// The index of the present thread among those of the port.
 #[inline]
@@ -79,12 +90,12 @@ impl Port {
         let stopped = CancellationToken::new();
         let threads: Vec<_> =
             (0..config.threads).map(|index| start_thread(index, &stopped)).collect::<io::Result<_>>()?;
-        let first = threads[0].clone();
+        let first = threads[0].runtime.clone();
         let _entered = first.enter();
         let [places, surplus] = [config.max_clients, MAX_SURPLUS].map(|limit| Arc::new(Semaphore::new(limit)));
-        let (shared, (next, connections, closing)) = (Arc::new(Shared::new(config)), Default::default());
+        let (shared, (connections, closing)) = (Arc::new(Shared::new(config)), Default::default());
         let acceptor =
-            Arc::new(Acceptor { shared: Arc::clone(&shared), threads, next, places, surplus, connections, closing });
+            Arc::new(Acceptor { shared: Arc::clone(&shared), threads, places, surplus, connections, closing });
         for listener in tcp {
             let (listener, acceptor) = (TcpListener::from_std(listener)?, Arc::clone(&acceptor));
             first.spawn(async move { while acceptor.admit_tcp(&listener).await {} });
@@ -120,7 +131,7 @@ impl Drop for Port {
     }
 }
 
-fn start_thread(index: usize, stopped: &CancellationToken) -> io::Result<Handle> {
+fn start_thread(index: usize, stopped: &CancellationToken) -> io::Result<Arc<PortThread>> {
     let (runtime, stopped) = (Builder::new_current_thread().enable_all().build()?, stopped.clone());
     let handle = runtime.handle().clone();
     std::thread::Builder::new().name(format!("postgres-{index}")).spawn(move || {
@@ -129,7 +140,7 @@ fn start_thread(index: usize, stopped: &CancellationToken) -> io::Result<Handle>
         // A lookup of a name cannot be interrupted.
         runtime.shutdown_background();
     })?;
-    Ok(handle)
+    Ok(Arc::new(PortThread { runtime: handle, connections: AtomicUsize::new(0) }))
 }
 
 impl Acceptor {
@@ -172,28 +183,37 @@ impl Acceptor {
         let place = Arc::clone(&self.places).try_acquire_owned();
         let is_full = place.is_err();
         let Ok(place) = place.or_else(|_| Arc::clone(&self.surplus).try_acquire_owned()) else { return };
-        let (counted, closing) = (Counted::new(&self.shared), self.closing.child_token());
+        let thread = self.next_thread();
+        let (counted, closing) = (Counted::new(&self.shared, thread), self.closing.child_token());
         let serving = async move {
-            let logging_in = log_in(&counted.0, Box::new(register().ok()?), peer, is_full);
+            let logging_in = log_in(&counted.shared, Box::new(register().ok()?), peer, is_full);
             let limit = if is_full { SURPLUS_TIMEOUT } else { LOGIN_TIMEOUT };
             let connection = closing.run_until_cancelled(Box::pin(tokio::time::timeout(limit, logging_in))).await?;
             connection.ok()??.serve(&closing).await;
-            drop(place);
+            drop((place, counted));
             Some(())
         };
-        self.connections.spawn_on(serving, &self.threads[self.next.fetch_add(1, Relaxed) % self.threads.len()]);
+        self.connections.spawn_on(serving, &thread.runtime);
+    }
+
+    fn next_thread(&self) -> &Arc<PortThread> {
+        // Of equal keys, the first one wins.
+        let key = |thread: &&Arc<PortThread>| thread.connections.load(Relaxed).max(CONNECTIONS_BEFORE_NEXT_THREAD - 1);
+        self.threads.iter().min_by_key(key).unwrap_or(&self.threads[0])
     }
 }
 
 impl Counted {
-    fn new(shared: &Arc<Shared>) -> Counted {
+    fn new(shared: &Arc<Shared>, thread: &Arc<PortThread>) -> Counted {
         shared.counters.connections.fetch_add(1, Relaxed);
-        Counted(Arc::clone(shared))
+        thread.connections.fetch_add(1, Relaxed);
+        Counted { shared: Arc::clone(shared), thread: Arc::clone(thread) }
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.0.counters.connections.fetch_sub(1, Relaxed);
+        self.shared.counters.connections.fetch_sub(1, Relaxed);
+        self.thread.connections.fetch_sub(1, Relaxed);
     }
 }
