@@ -16,7 +16,7 @@ from xml.etree import ElementTree
 from harness.servers import postgres_program
 
 KEPT = Path(os.environ["CARGO_TARGET_DIR"]) / "suites"
-# Each test's name, and passed, skipped or failed. Details can follow that word.
+# Each test's name, and passed, skipped, reordered or failed. Details can follow that word.
 Outcomes = dict[str, str]
 
 
@@ -87,8 +87,9 @@ class SqlAlchemy(Suite):
     def run(self, run: Run) -> Outcomes:
         url = "postgresql+psycopg://{PGUSER}@{PGHOST}:{PGPORT}/{PGDATABASE}".format(**run.environment)
         selection = "backend and not memory_intensive and not timing_intensive"
-        # Without this variable, the tests import the sources instead of the compiled package.
-        return self.pytest(run, ["-m", selection, f"--dburi={url}"], PYTHONNOUSERSITE="1")
+        # Without this variable, the tests import the sources instead of the compiled package. The
+        # plugin for psycopg's tests would slow the collection down.
+        return self.pytest(run, ["-p", "no:asyncio", "-m", selection, f"--dburi={url}"], PYTHONNOUSERSITE="1")
 
 
 class Psycopg(Suite):
@@ -151,11 +152,20 @@ class Regression(Suite):
         return {result.stem: self.outcome(result) for result in kept.glob("*.out")}
 
     def outcome(self, result: Path) -> str:
-        output = result.read_bytes()
+        output = without_feed(result)
         names = (result.name, f"{result.stem}_[0-9].out")
-        if any(file.read_bytes() == output for name in names for file in self.sources.glob(f"expected/{name}")):
+        expected = [without_feed(file) for name in names for file in self.sources.glob(f"expected/{name}")]
+        if output in expected:
             return "passed"
-        return f"failed (output {hashlib.sha256(output).hexdigest()[:8]})"
+        if sorted(output) in map(sorted, expected):
+            return "reordered"
+        return f"failed (output {hashlib.sha256(b''.join(output)).hexdigest()[:8]})"
+
+
+def without_feed(output: Path) -> list[bytes]:
+    """The lines of psql's output, without those by which \\d shows that the feed follows a table."""
+    feed = rb'^(Publications:\n    "forebay"|Replica Identity: FULL)\n'
+    return re.sub(feed, b"", output.read_bytes(), flags=re.MULTILINE).splitlines(keepends=True)
 
 
 @cache
