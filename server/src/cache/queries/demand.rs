@@ -12,8 +12,11 @@ use forebay_origin::QueryDigest;
 use super::registry::{Candidate, Refusal, weight};
 use crate::base::budget;
 
-/// The keys whose fingerprints are remembered. A key replaces an older one by chance.
+/// The keys whose fingerprints are remembered. A key replaces the oldest one in its bucket.
 const KEYS: usize = 1 << 15;
+
+/// With one key in a bucket, two keys that alternate could keep each other out for ever.
+const KEYS_OF_BUCKET: usize = 8;
 
 /// The most queries with a count or a refusal. At this number, all are forgotten.
 const MAX_QUERIES: usize = 2048;
@@ -47,7 +50,7 @@ pub struct Bypass {
 #[derive(Default)]
 pub(super) struct Demand {
     /// Empty until the first request.
-    fingerprints: Vec<u32>,
+    fingerprints: Vec<[u32; KEYS_OF_BUCKET]>,
     /// For each query, the requests since one of its keys has repeated.
     fruitless: HashMap<QueryDigest, u32>,
     refused: HashMap<QueryDigest, (Arc<str>, Instant)>,
@@ -99,10 +102,16 @@ impl Demand {
     }
 
     fn is_repeated(&mut self, key: &[u8]) -> bool {
-        self.fingerprints.resize(KEYS, 0);
+        self.fingerprints.resize(KEYS / KEYS_OF_BUCKET, [0; KEYS_OF_BUCKET]);
         let hash = FixedState::default().hash_one(key);
         let fingerprint = (hash >> 32) as u32;
-        std::mem::replace(&mut self.fingerprints[hash as usize % KEYS], fingerprint) == fingerprint
+        let bucket = &mut self.fingerprints[hash as usize % (KEYS / KEYS_OF_BUCKET)];
+        if bucket.contains(&fingerprint) {
+            return true;
+        }
+        bucket.rotate_right(1);
+        bucket[0] = fingerprint;
+        false
     }
 
     fn count_fruitless(&mut self, digest: QueryDigest) -> u32 {
@@ -148,6 +157,13 @@ mod tests {
         let mut repeats = Vec::from_iter(demand.take_candidates().into_iter().map(|(_, it)| (it.sql, it.repeats)));
         repeats.sort();
         assert_eq!(repeats, [("a".to_owned(), 2), ("b".to_owned(), 0)]);
+    }
+
+    #[test]
+    fn keys_that_alternate_do_not_keep_each_other_out() {
+        let mut demand = Demand::default();
+        let mut round = || (0..2_000_u32).filter(|key| demand.is_repeated(&key.to_le_bytes())).count();
+        assert_eq!([round(), round()], [0, 2_000]);
     }
 
     #[test]
