@@ -21,7 +21,7 @@ const WIDE_COLUMNS: usize = 24;
 /// Measures the Postgres port with pgbench.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    #[arg(long, default_value_t = 11)]
+    #[arg(long, default_value_t = 7)]
     rounds: usize,
     /// The runs of a script for each route in a round. One client does a quarter of them.
     #[arg(long, default_value_t = 8_000)]
