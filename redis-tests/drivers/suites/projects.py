@@ -66,8 +66,9 @@ class Django(Suite):
     database = "test_default"
 
     def run(self, run: Run) -> Outcomes:
-        command = [sys.executable, "tests/runtests.py", "--settings=suites.django_settings", "--keepdb", "--parallel=1"]
-        output = run.execute([*command, "-v2", *run.tests], {}, cwd=self.sources)
+        command = [sys.executable, f"{self.sources}/tests/runtests.py", "--settings=suites.django_settings", "--keepdb"]
+        # A test leaves a folder `cache` in the working directory, which would hide the module of that name.
+        output = run.execute([*command, "--parallel=1", "-v2", *run.tests], {}, cwd=run.directory)
         if not re.search(r"^Ran \d+ tests? in ", output, re.MULTILINE):
             return {}
         patterns = {
