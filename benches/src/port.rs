@@ -15,7 +15,7 @@ use crate::processor::{CpuTime, ProcessId};
 use crate::progress;
 use crate::summary::{Summary, cell, median};
 
-/// The columns of the table `wide`. Its query has about 1 KB, and so has its reply.
+/// The columns of the table `wide`. Its query has 700 bytes, and its reply 1 KB.
 const WIDE_COLUMNS: usize = 24;
 
 /// Measures the Postgres port with pgbench.
