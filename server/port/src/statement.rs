@@ -125,12 +125,8 @@ impl Statement {
     /// Takes the types of the parameters from a statement of the same transaction, if it has the
     /// same text.
     pub(crate) fn inherit_types(&self, former: &Statement) {
-        if self
-            .read
-            .as_ref()
-            .zip(former.read.as_ref())
-            .is_some_and(|(own, other)| Arc::ptr_eq(&own.lifted.text, &other.lifted.text))
-        {
+        let text = |statement: &Statement| statement.read.as_ref().map(|read| Arc::as_ptr(&read.lifted.text));
+        if text(self).is_some() && text(self) == text(former) {
             let types = former.description.lock().parameters.clone();
             self.description.lock().parameters = types;
         }

@@ -29,6 +29,10 @@ const BYTES_BESIDE_TEXT: usize = 128;
 /// The most templates with the same head. A further one replaces the oldest.
 const MAX_PER_HEAD: usize = 16;
 
+/// A text with more values has no template. Its lists vary in length, so most comparisons would
+/// fail late.
+const MAX_GAPS: usize = 32;
+
 /// The bytes that [`head`] searches in one step.
 const CHUNK: usize = 64;
 
@@ -84,13 +88,12 @@ impl Templates {
         all_types.resize(parameters, 0);
         let lifted = super::lift::lift(tokens, all_types);
         let pieces = split(sql, tokens, &lifted).filter(|(beginning, _)| beginning.len() >= head(sql).len());
+        let count = |tokens: &[Token<'_>]| tokens.iter().filter(|token| is_string_with_digit(token)).count();
         let mut result = LiftedRead {
             text: texts.text(lifted.sql, lifted.types),
             parameters,
             values: Vec::new(),
-            depends_on_parse: tokens.iter().enumerate().any(|(at, token)| {
-                is_string_with_digit(token) && !lifted.literals.iter().any(|literal| literal.contains(&at))
-            }),
+            depends_on_parse: count(tokens) > lifted.literals.into_iter().map(|literal| count(&tokens[literal])).sum(),
         };
         if let Some((beginning, gaps)) = pieces {
             self.add(sql, Template { beginning, gaps, types: types.into(), result: result.clone() });
@@ -137,6 +140,9 @@ impl Template {
 
 /// The text before the first literal, and the gaps. `None` unless each literal is one plain token.
 fn split(sql: &str, tokens: &[Token<'_>], lifted: &Lifted) -> Option<(Box<str>, Box<[Gap]>)> {
+    if lifted.literals.len() > MAX_GAPS {
+        return None;
+    }
     let (mut end, mut gaps) = (sql.len(), Vec::new());
     for (literal, of) in lifted.literals.iter().rev().zip(lifted.types.iter().rev()) {
         let token = Some(&tokens[literal.start]).filter(|token| literal.len() == 1 && is_plain(token))?;
@@ -209,7 +215,9 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 20_000, rng_seed: RngSeed::Fixed(88), ..Default::default() })]
 
         #[test]
-        fn a_template_gives_the_result_of_lifting(parts in vec((select(PLACES), [select(LITERALS), select(LITERALS)]), 1..3)) {
+        fn a_template_gives_the_result_of_lifting(
+            parts in vec((select(PLACES), [select(LITERALS), select(LITERALS)]), 1..3),
+        ) {
             let [first, second] = [0, 1].map(|which| {
                 parts.iter().fold("SELECT a FROM t WHERE a = 0".to_owned(), |sql, (place, it)| sql + place + it[which])
             });
