@@ -21,10 +21,10 @@ use super::lift::{Lifted, write_literal};
 use crate::texts::{Text, Texts};
 
 /// The most bytes of all templates. At this limit, all are forgotten.
-const MAX_BYTES: usize = 8 << 20;
+const MAX_BYTES: usize = 4 << 20;
 
-/// The estimated bytes of a template besides its text.
-const BYTES_BESIDE_TEXT: usize = 128;
+/// The estimated bytes of a template besides its text. The list of its head has room for four.
+const BYTES_BESIDE_TEXT: usize = 512;
 
 /// The most templates with the same head. A further one replaces the oldest.
 const MAX_PER_HEAD: usize = 16;
