@@ -18,6 +18,8 @@ from harness.servers import postgres_program
 KEPT = Path(os.environ["CARGO_TARGET_DIR"]) / "suites"
 # Each test's name, and passed, skipped, reordered or failed. Details can follow that word.
 Outcomes = dict[str, str]
+# The lines by which psql's \d shows that the feed follows a table.
+FEED_IN_DESCRIPTION = re.compile(rb'^Publications:\n    "forebay"\n(Replica Identity: FULL\n)?', re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -153,9 +155,9 @@ class Regression(Suite):
         return {result.stem: self.outcome(result) for result in kept.glob("*.out")}
 
     def outcome(self, result: Path) -> str:
-        output = without_feed(result)
+        output = lines(FEED_IN_DESCRIPTION.sub(b"", result.read_bytes()))
         names = (result.name, f"{result.stem}_[0-9].out")
-        expected = [without_feed(file) for name in names for file in self.sources.glob(f"expected/{name}")]
+        expected = [lines(file.read_bytes()) for name in names for file in self.sources.glob(f"expected/{name}")]
         if output in expected:
             return "passed"
         if sorted(output) in map(sorted, expected):
@@ -163,10 +165,8 @@ class Regression(Suite):
         return f"failed (output {hashlib.sha256(b''.join(output)).hexdigest()[:8]})"
 
 
-def without_feed(output: Path) -> list[bytes]:
-    """The lines of psql's output, without those by which \\d shows that the feed follows a table."""
-    feed = rb'^(Publications:\n    "forebay"|Replica Identity: FULL)\n'
-    return re.sub(feed, b"", output.read_bytes(), flags=re.MULTILINE).splitlines(keepends=True)
+def lines(output: bytes) -> list[bytes]:
+    return output.splitlines(keepends=True)
 
 
 @cache
