@@ -41,7 +41,7 @@ help-all:
 	@echo "  make test-clients       run the client libraries of docs/clients.md against three nodes (LIBRARIES=jedis SCENARIOS=tls for a part)"
 	@echo "  make test-all-drivers   test the Postgres port also with Node's ORMs, pgjdbc, ActiveRecord, PDO and sqlx (ONLY=pdo for a part)"
 	@echo "  make test-orms          run the suites of Django, SQLAlchemy, psycopg, asyncpg and Postgres through the port (ONLY='django queries' for a part)"
-	@echo "  make test-upgrade       upgrade and downgrade the last two releases under load, and open the data of all (FROM=COMMIT for one)"
+	@echo "  make test-upgrade       upgrade and downgrade the last release under load, and open the data of all (FROM=COMMIT for one)"
 	@echo "  make test-migration     import from and export to Redis 6.2 to 8 and Valkey 9.1 (KEYS=10000000 for a large live import)"
 	@echo "  make test-packages      build the packages, and install them in a bare Debian (needs root)"
 	@echo "  make test-kubernetes    install the Helm chart on a Kubernetes control plane, with real nodes (needs root)"
@@ -106,8 +106,8 @@ RUN_BUILT = $(NEXTEST) run \
 	--cargo-metadata "$(QUICK)/cargo.json" --binaries-metadata "$(QUICK)/binaries.json"
 REFERENCE = REDIS_SERVER_BIN="$(or $(REDIS_SERVER_BIN),$(TARGET)/tools/redis-server-7.0)"
 
-# The releases that `make test-cluster` runs: it upgrades 0.14.0, and 0.4.1 must be refused.
-RELEASES = f9502ef8 712e5957
+# The releases that `make test-cluster` runs: it upgrades 0.15.0, and 0.14.0 must be refused.
+RELEASES = 712e5957 edf770b3
 
 test-cluster: build-tests
 	redis-tests/scripts/setup cluster
@@ -228,14 +228,14 @@ KEYS ?= 200000
 test-migration: setup build-release
 	FOREBAY_FILLING=$(KEYS) $(call IN_FULL_SIZE,migration)
 
-# The commits of all releases, and of format 0.3. Clusters of the last two are upgraded, and the data of
+# The commits of all releases, and of format 0.3. A cluster of the last one is upgraded, and the data of
 # all is opened.
-FROM ?= cf5729d e5533a2d f9502ef8 f0c364d2 712e5957
+FROM ?= cf5729d e5533a2d f9502ef8 f0c364d2 712e5957 edf770b3
 test-upgrade: setup build-release
 	for commit in $(FROM); do \
 		old=$$(redis-tests/scripts/old-release $$commit) || exit; \
 		case $$("$$old" --version) in \
-			*" 0.9."* | *" 0.14."*) tests='all()' ;; \
+			*" 0.15."*) tests='all()' ;; \
 			*) tests='test(data_of_an_earlier_release)' ;; \
 		esac; \
 		FOREBAY_FROM=$$commit $(call IN_FULL_SIZE,upgrade) -E "$$tests" || exit; \

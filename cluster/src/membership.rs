@@ -402,9 +402,7 @@ impl Membership {
         let Some(raft_node) = self.node.raft_node.get() else { return false };
         let (state, own) = (self.node.state(), raft_node.identity.number);
         let others = state.members().filter(|it| it.status == crate::state::MemberStatus::Up && it.number != own);
-        state.level() >= crate::release::levels::STAND_INS
-            && others.count() >= voters::TOLERANT_VOTERS
-            && grants::is_voter(&raft_node.metrics(), own)
+        others.count() >= voters::TOLERANT_VOTERS && grants::is_voter(&raft_node.metrics(), own)
     }
 
     /// Ends this node's lease for good, so that it serves no further request.

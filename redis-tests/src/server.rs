@@ -12,8 +12,8 @@ use crate::http;
 use crate::process::{ServerProcess, StartError, free_ports, loopback};
 
 /// The commits of releases.
-pub const RELEASE_0_4: &str = "f9502ef8";
-const RELEASE_0_14: &str = "712e5957";
+pub const RELEASE_0_14: &str = "712e5957";
+const RELEASE_0_15: &str = "edf770b3";
 
 /// The server that a test runs against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -330,7 +330,7 @@ pub fn forebay_binary() -> PathBuf {
 /// The binary of the earlier release whose commit `FOREBAY_FROM` names. The default is the last
 /// release.
 pub fn old_forebay_binary() -> PathBuf {
-    release_binary(&env::var("FOREBAY_FROM").unwrap_or_else(|_| RELEASE_0_14.to_owned()))
+    release_binary(&env::var("FOREBAY_FROM").unwrap_or_else(|_| RELEASE_0_15.to_owned()))
 }
 
 /// The binary of an earlier commit.

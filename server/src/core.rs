@@ -17,7 +17,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use forebay_cluster::levels;
 use forebay_cluster::peer::arrivals::Arrivals;
 use forebay_cluster::{Release, SLOT_COUNT, Topology};
 use forebay_store::{EvictionPolicy, Key, Keyspace, Store, UnixMillis};
@@ -199,12 +198,6 @@ impl Core {
         if self.settings.is_spike(took.as_millis() as u64) {
             self.telemetry.latency.add(event, now / 1000, took.as_millis() as u64);
         }
-    }
-
-    /// False while a member of an earlier release would serve a table that the others hold back.
-    pub fn may_hold_tables(&self) -> bool {
-        let oldest = |member: &LocalMember| Some(member.membership.state().borrow().oldest_member()?.release());
-        self.member().and_then(oldest).is_none_or(|oldest| oldest >= levels::HELD_TABLES)
     }
 
     /// The index of the HTTP thread's statistics in `telemetry.workers`. Only that thread may write

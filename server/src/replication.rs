@@ -121,12 +121,6 @@ pub struct Replication {
     last_stream: AtomicU64,
     /// The number of the latest stream that each peer has opened to this node.
     latest_streams: Mutex<HashMap<NodeNumber, Arc<AtomicU64>>>,
-    /// True once all nodes can read [`effect::Record::Piece`].
-    pub(crate) sends_pieces: AtomicBool,
-    /// True once all nodes can read [`effect::Record::Sync`].
-    pub(crate) asks_for_syncs: AtomicBool,
-    /// True if changes that no request awaits may wait for a batch ([`outbox`]).
-    pub(crate) sends_batches: AtomicBool,
     pub backlog: backlog::Backlog,
     /// True while this node reads its replicas from its disk.
     is_loading_copies: AtomicBool,

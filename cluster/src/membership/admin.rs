@@ -18,7 +18,6 @@ use super::proposing::{AttemptResult, Client, Proposal, ProposeError};
 use super::service::{self, Status};
 use super::wire;
 use crate::release::Release;
-use crate::release::levels;
 use crate::state::{Applied, ClusterState, GroupsText, Member, MemberStatus, Placement, StateChange};
 use crate::{Access, refusal};
 
@@ -165,19 +164,8 @@ impl Admin {
     /// Changes how the slots are placed.
     ///
     /// # Errors
-    /// As [`Admin::propose`]. Also when a member is of a release that cannot place slots together.
+    /// As [`Admin::propose`].
     pub async fn place(&self, placement: Placement) -> Result<Applied, AdminError> {
-        let state = self.status().await?.state;
-        if let Some(behind) = state.describe_members_before(levels::PLACEMENT_TOGETHER) {
-            return Err(AdminError::Refused(format!(
-                "the placement can be changed only when all nodes have version {} or later, and {behind}\n  hint: upgrade \
-                 each of these nodes first, or remove it",
-                levels::PLACEMENT_TOGETHER
-            )));
-        }
-        if state.level() < levels::PLACEMENT_TOGETHER {
-            self.propose(StateChange::raise_level(levels::PLACEMENT_TOGETHER)).await?;
-        }
         self.propose(StateChange::place(placement)).await
     }
 
@@ -234,7 +222,7 @@ impl Admin {
         async move {
             let reply = self.client().list_groups(service::request(None, &())).await;
             reply
-                .and_then(|reply| wire::decode_extended(&reply.into_inner().content, ListedGroups::ADDED_FIELDS))
+                .and_then(|reply| wire::decode(&reply.into_inner().content))
                 .map_err(|status| self.unreachable(&status))
         }
         .boxed()

@@ -19,17 +19,11 @@ pub struct ApplyGroups {
     pub unchecked: bool,
     /// Allows a file without any group, which removes all groups.
     pub may_be_empty: bool,
-    /// Replaces only the groups of this set. Send this field and the following ones only to a node
-    /// that [knows them](ListedGroups::knows_sets), because another one would replace all groups.
+    /// Replaces only the groups of this set.
     pub set: Option<String>,
     pub is_dry_run: bool,
     /// Takes the groups of this former version instead of `text`.
     pub restores: Option<u64>,
-}
-
-impl ApplyGroups {
-    /// The fields since version 0.13.
-    pub(super) const ADDED_FIELDS: usize = 3;
 }
 
 /// The result of a successful change: the new version of the groups, and the names of the groups
@@ -65,15 +59,10 @@ pub struct ListedGroups {
     pub groups: Vec<ListedGroup>,
     /// Why the node cannot use the agreed version.
     pub diagnostics: Vec<String>,
-    /// False for a node before version 0.13.
+    /// Always true. The command line of the last release reads it.
     pub knows_sets: bool,
     /// The names of each set's groups.
     pub sets: BTreeMap<String, BTreeSet<String>>,
-}
-
-impl ListedGroups {
-    /// The fields since version 0.13.
-    pub(super) const ADDED_FIELDS: usize = 2;
 }
 
 /// A query of `FOREBAY.QUERY`. Its counts begin when the feed leader changes.

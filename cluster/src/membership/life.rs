@@ -74,7 +74,7 @@ impl LocalNode {
         loop {
             self.join_again(raft_node).await?;
             self.check_members(Release::current()).await?;
-            self.round_level_up().await?;
+            self.raise_outdated_level().await?;
             self.number.send_replace(Some(raft_node.identity.number));
             self.set_phase(format!("member {} of cluster {}", raft_node.identity.number, raft_node.identity.cluster));
             self.renew(raft_node).await?;
@@ -233,10 +233,7 @@ impl LocalNode {
         let cluster = raft_node.identity.cluster;
         let outcome = self.write(raft_node, Command::Form { cluster, copies }, self.timing.proposal).await;
         if matches!(outcome, AttemptResult::Applied(_)) && is_new() {
-            let begin = StateChange::begin(release, self.placement);
-            let has_past = self.lost_log.is_some() || self.succession.is_some();
-            let change =
-                Command::Change { id: rand::random(), change: if has_past { begin } else { begin.formed_by(release) } };
+            let change = Command::Change { id: rand::random(), change: StateChange::begin(release, self.placement) };
             let outcome = self.write(raft_node, change, self.timing.proposal).await;
             tracing::debug!("cluster: the feature level is {release}: {outcome}");
         }

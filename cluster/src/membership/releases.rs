@@ -1,19 +1,18 @@
-//! Keeps this node apart from processes of releases before [`Release::OLDEST_PEER`], because it uses
-//! formats that they cannot read.
+//! Keeps this node apart from processes that use formats before [`Release::OLDEST_PEER`]. These are
+//! the processes of earlier releases, and those of that release until its own upgrade is finished.
 //!
 //! The cluster's state cannot tell whether such a process runs. After all nodes have restarted with
 //! this release, it lists each member with its former version until that member has joined again.
 //! So this node asks the members themselves.
 //!
 //! 1. As the leader, this node admits no such process.
-//! 2. Before it serves, it greets each member that is listed with such a release. It exits if one
-//!    answers with that release, and has then changed nothing that prevents a rollback.
+//! 2. Before it serves at an outdated level, it greets each member that is listed with an earlier
+//!    release. It exits if one answers with such a release, and has then changed nothing that prevents
+//!    a rollback.
 //! 3. Then it raises the feature level, so that leaders of all releases refuse these processes.
-//! 4. The level cannot rise while such a member is listed, even if it is down. Nodes of the upgrade
-//!    sources then keep to that member's formats, and admit it again. So steps 1 and 2 then apply to
-//!    all earlier releases.
-//! 5. Such a member can still become the leader while the nodes restart, and admit itself. So this
-//!    node goes on greeting those that are listed as running.
+//! 4. The level cannot rise while an outdated member is listed, even if it is down. Such a member can
+//!    still become the leader while the nodes restart, and admit itself. So this node goes on greeting
+//!    the members that are listed as running.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,7 +40,7 @@ impl LocalNode {
     /// As [`Self::check_releases`], for the members that are listed with a release before `release`.
     pub(super) async fn check_members(&self, release: Release) -> Result<(), String> {
         let state = self.state();
-        let members = state.serving_before(release).filter(|_| state.outdated_member().is_some());
+        let members = state.serving_before(release).filter(|_| state.has_outdated_level());
         self.check_releases(state.cluster(), &Vec::from_iter(members.map(|it| it.description.peer_address()))).await
     }
 
@@ -57,16 +56,15 @@ impl LocalNode {
         }
     }
 
-    /// Raises the level of an earlier format to that of the next upgrade source.
+    /// Raises the level of stored data to the oldest one whose formats this release uses.
     ///
     /// # Errors
     /// When the cluster refuses the change for good.
-    pub(super) async fn round_level_up(&self) -> Result<(), String> {
-        let level = self.state().wanted_level();
-        if level == level.rounded_up() {
+    pub(super) async fn raise_outdated_level(&self) -> Result<(), String> {
+        if self.state().wanted_level() >= Release::OLDEST_PEER {
             return Ok(());
         }
-        let proposal = Proposal::new(StateChange::raise_level(level.rounded_up()));
+        let proposal = Proposal::new(StateChange::raise_level(Release::OLDEST_PEER));
         loop {
             match self.propose(&proposal, &[], Instant::now() + self.timing.proposal).await {
                 Ok(_) => return Ok(()),
@@ -84,25 +82,26 @@ pub(super) fn obstacle(state: &ClusterState, process: &Description) -> Option<St
     if release < Release::OLDEST_PEER {
         return Some(too_old(process));
     }
-    let outdated = state.outdated_member().filter(|_| release < Release::current())?;
-    Some(format!(
-        "versions {release} and {} cannot run together while node {} is a member with version {}\n  hint: upgrade this \
-         member to version {release} first, or take it out with `forebay cluster remove {1}`",
-        Release::current(),
-        outdated.number,
-        outdated.description.version
-    ))
+    (release < Release::current() && state.has_outdated_level()).then(|| unfinished(state))
+}
+
+fn unfinished(state: &ClusterState) -> String {
+    let (last, current) = (Release::OLDEST_PEER, Release::current());
+    let outdated =
+        state.describe_members_before(last).map(|members| format!("upgrade or remove each older member ({members}), "));
+    format!(
+        "the cluster has not finished its upgrade to version {last}, so version {current} cannot join it\n  hint: start this \
+         node with version {last} again, {}and run `forebay cluster finish-upgrade`",
+        outdated.unwrap_or_default()
+    )
 }
 
 /// Says why this process cannot work with a member.
 pub(super) fn too_old(member: &Description) -> String {
-    let [earlier, later] = Release::UPGRADE_SOURCES;
-    // Release 0.14 works with 0.4.1, but not with the releases before it.
-    let is_before_0_4 = Release::of(&member.version) < Release::new(0, 4);
-    let by_way_of = if is_before_0_4 { earlier.to_string() } else { format!("{earlier} or {later}") };
+    let last = Release::OLDEST_PEER;
     format!(
-        "the node at {} has version {}, and version {} works only with {earlier} or later\n  hint: upgrade all nodes to \
-         version {by_way_of} first, or stop all of them before you upgrade, which loses their keys",
+        "the node at {} has version {}, and version {} works only with {last} or later\n  hint: upgrade all nodes to \
+         version {last} first, or stop all of them before you upgrade, which keeps only the keys in their snapshots",
         member.peer_address(),
         member.version,
         Release::current()

@@ -225,7 +225,7 @@ impl MembershipService for MembershipHandler {
 
     async fn apply_groups(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
         self.check_password(&Credentials::of(&request)?)?;
-        let wanted: ApplyGroups = wire::decode_extended(&self.open(request)?.content, ApplyGroups::ADDED_FIELDS)?;
+        let wanted: ApplyGroups = wire::decode(&self.open(request)?.content)?;
         Ok(Response::new(reply(&self.groups()?.apply(wanted).await)))
     }
 

@@ -1,4 +1,4 @@
-//! Processes of 0.4.1 are too old to run beside this release, which says so.
+//! Processes of 0.14.0 are too old to run beside this release, which says so.
 
 use std::path::Path;
 
@@ -6,14 +6,14 @@ use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{RELEASE_0_4, forebay_binary, old_forebay_binary, release_binary};
+use forebay_redis_tests::server::{RELEASE_0_14, forebay_binary, old_forebay_binary, release_binary};
 
 use super::rolling::{assert_kept, replace, write_kept};
 
-const ADVICE: [&str; 3] = ["has version 0.4.1", "upgrade all nodes to version 0.9 or 0.14 first", "loses their keys"];
+const ADVICE: [&str; 3] = ["has version 0.14.0", "upgrade all nodes to version 0.15 first", "their snapshots"];
 
 #[test]
-fn a_cluster_of_0_4_refuses_this_release_and_is_upgraded_by_way_of_a_later_one() {
+fn an_outdated_cluster_is_refused_until_it_has_finished_its_upgrade_to_the_last_release() {
     let mut cluster = start_outdated();
     write_kept(&cluster.nodes[0]);
     let frontend = cluster.prepare_frontend(&[1]);
@@ -25,7 +25,7 @@ fn a_cluster_of_0_4_refuses_this_release_and_is_upgraded_by_way_of_a_later_one()
     assert!(node.await_end().success());
     node.set_program(&forebay_binary());
     assert_exits_with(node, &ADVICE);
-    node.set_program(&release_binary(RELEASE_0_4));
+    node.set_program(&release_binary(RELEASE_0_14));
     node.restart();
     cluster.await_settled();
 
@@ -34,12 +34,23 @@ fn a_cluster_of_0_4_refuses_this_release_and_is_upgraded_by_way_of_a_later_one()
     let status = cluster.command(0, &["status"]).expect("a status");
     assert!(!status.contains(&cluster.nodes[newcomer].host().to_string()), "the node has joined: {status}");
 
-    // Without `finish-upgrade` between the two.
-    for program in [old_forebay_binary(), forebay_binary()] {
-        for node in 0..newcomer {
-            replace(&mut cluster.nodes[node], &program);
-            cluster.await_settled();
-        }
+    for node in 0..newcomer {
+        replace(&mut cluster.nodes[node], &old_forebay_binary());
+        cluster.await_settled();
+    }
+    let node = &mut cluster.nodes[0];
+    node.terminate();
+    assert!(node.await_end().success());
+    node.set_program(&forebay_binary());
+    assert_exits_with(node, &["has not finished its upgrade to version 0.15", "forebay cluster finish-upgrade"]);
+    node.set_program(&old_forebay_binary());
+    node.restart();
+    cluster.await_settled();
+
+    cluster.command(0, &["finish-upgrade"]).expect("all nodes have the last release");
+    for node in 0..newcomer {
+        replace(&mut cluster.nodes[node], &forebay_binary());
+        cluster.await_settled();
     }
     assert_kept(&cluster.nodes[0]);
     cluster.frontends[frontend].assert_serves();
@@ -47,42 +58,40 @@ fn a_cluster_of_0_4_refuses_this_release_and_is_upgraded_by_way_of_a_later_one()
 
 /// The member holds the feature level back, so the nodes of the later release keep to its formats.
 #[test]
-fn a_member_of_0_4_that_is_down_prevents_a_rolling_upgrade_but_not_a_restart_of_all_nodes() {
+fn an_outdated_member_that_is_down_prevents_a_rolling_upgrade_but_not_a_restart_of_all_nodes() {
     let mut cluster = start_outdated();
     cluster.nodes[2].kill();
     restart_all(&mut cluster.nodes[..2], &old_forebay_binary());
     let node = &mut cluster.nodes[0];
     node.kill();
     node.set_program(&forebay_binary());
-    assert_exits_with(node, &["is a member with version 0.4.1", "forebay cluster remove"]);
+    assert_exits_with(node, &["upgrade or remove each older member", "has version 0.14.0"]);
 
     restart_all(&mut cluster.nodes[..2], &forebay_binary());
     assert_eq!(cluster.nodes[0].connect().command("XADD stream 1-1 field value"), Reply::bulk("1-1"));
     let needed = cluster.nodes[0].data().join("release");
-    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.9\n")));
+    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.15\n")));
 }
 
-/// Such a frontend knows no users, so it would be a way around their rules.
 #[test]
-fn a_frontend_of_0_4_forwards_nothing_even_before_the_upgrade_is_finished() {
+fn an_outdated_frontend_forwards_nothing_even_before_the_upgrade_is_finished() {
     let mut cluster = start_outdated();
     let frontend = cluster.prepare_frontend(&[0, 1]);
-    cluster.frontends[frontend].set_program(&release_binary(RELEASE_0_4));
+    cluster.frontends[frontend].set_program(&release_binary(RELEASE_0_14));
     cluster.frontends[frontend].restart();
     let mut client = cluster.frontends[frontend].connect();
     assert_eq!(client.command("SET k v"), Reply::ok());
 
     restart_all(&mut cluster.nodes, &forebay_binary());
     cluster.await_settled();
-    cluster.frontends[frontend].await_words(&["uses format 0.9", "this frontend has version 0.4"]);
-    assert_eq!(cluster.nodes[0].connect().command("ACL SETUSER default -get"), Reply::ok());
-    assert!(client.command("GET k").is_error("CLUSTERDOWN"));
+    cluster.frontends[frontend].await_words(&["uses format 0.15", "this frontend has version 0.14"]);
+    assert!(eventually(TIMEOUT, || client.command("GET k").is_error("CLUSTERDOWN")));
 }
 
 fn start_outdated() -> Cluster {
     let mut cluster = Cluster::prepare(ClusterOptions::default());
     for node in &mut cluster.nodes {
-        node.set_program(&release_binary(RELEASE_0_4));
+        node.set_program(&release_binary(RELEASE_0_14));
         node.start();
     }
     cluster.await_settled();

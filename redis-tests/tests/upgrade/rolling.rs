@@ -8,7 +8,6 @@ use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase, Table};
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::films::group;
 use forebay_redis_tests::load::{Load, LoadOptions};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
@@ -17,9 +16,6 @@ use forebay_redis_tests::sizes;
 
 /// The number of keys that are written before the upgrade, and must survive it and the downgrade.
 const KEPT: u32 = 2_000;
-
-/// The first release whose triggers write to a change table, and that alters tables by default.
-const FIRST_WITH_CHANGE_TABLE: (u32, u32) = (0, 14);
 
 /// The format of this release.
 const FORMAT: &str = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
@@ -140,11 +136,7 @@ fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
     }
     database.await_same_values(&mut cluster.nodes[0].connect(), values);
     database.await_sql("SELECT count(*) FROM pg_replication_slots", "1");
-    let schemas = "SELECT pronamespace::regnamespace FROM pg_proc WHERE proname ~ '^forebay'";
-    let has_change_table = old_release() >= FIRST_WITH_CHANGE_TABLE;
-    assert_eq!(database.sql(schemas), if has_change_table { "forebay_triggers" } else { "public" });
     cluster.command(0, &["finish-upgrade"]).unwrap();
-    database.await_sql(schemas, "forebay_triggers");
     for node in &cluster.nodes {
         database.sql("UPDATE counters SET count = count + 1");
         database.await_same_values(&mut node.connect(), values);
@@ -176,55 +168,6 @@ fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
             database.await_same_values(&mut cluster.nodes[node].connect(), values);
         }
     }
-}
-
-/// The present release derives narrower rules for these queries, which earlier nodes cannot apply.
-#[test]
-#[ignore = "long: run it by make test-upgrade"]
-fn an_upgraded_cluster_stays_fresh_and_alters_tables_only_with_the_setting() {
-    const IDENTITY: &str = "SELECT relreplident FROM pg_class WHERE relname = 'counters'";
-    let conditions = [
-        ("child", "parent = $1"),
-        ("optional", "$1 = 0 OR id = $1"),
-        ("list", "id = ANY (string_to_array($1, ',')::int[])"),
-        ("filtered", "id = $1 AND parent > 0"),
-    ];
-    let groups = conditions.map(|(name, condition)| {
-        let load = format!("SELECT sum(count) FROM counters WHERE {condition}");
-        group(name, &format!("{name}:{{id}}"), &load, "invalidated_by = 'auto'")
-    });
-    let database = Database::start("CREATE TABLE counters (id int PRIMARY KEY, parent int, count int)");
-    database.sql("INSERT INTO counters SELECT n, n, 0 FROM generate_series(1, 20) n");
-    let mut cluster = prepare(ClusterOptions::default().in_front_of(&database.url(), &groups.concat()));
-    // A cluster of the later release would have altered the table when it formed.
-    if old_release() >= FIRST_WITH_CHANGE_TABLE {
-        cluster.nodes.iter_mut().for_each(|node| node.set_env("FOREBAY_FEED_REPLICA_IDENTITY", "keep"));
-    }
-    cluster.nodes.iter_mut().for_each(NodeProcess::start);
-    let assert_fresh = |cluster: &Cluster| {
-        let values = "SELECT name || id, count FROM counters, unnest('{child:,optional:,list:,filtered:}'::text[]) name \
-                      UNION ALL SELECT 'optional:0', sum(count) FROM counters";
-        cluster.await_settled();
-        for node in &cluster.nodes {
-            database.sql("UPDATE counters SET count = count + 1 WHERE id % 2 = 0");
-            database.await_same_values(&mut node.connect(), values);
-        }
-    };
-    for node in 0..cluster.nodes.len() {
-        assert_fresh(&cluster);
-        replace(&mut cluster.nodes[node], &forebay_binary());
-    }
-    assert_fresh(&cluster);
-    cluster.forebay(0, &["cluster", "finish-upgrade"]).expect("all nodes are upgraded");
-    assert_fresh(&cluster);
-    assert_eq!(database.sql(IDENTITY), "d");
-
-    for node in 0..cluster.nodes.len() {
-        cluster.nodes[node].add_args(&["--feed-replica-identity", "full"]);
-        replace(&mut cluster.nodes[node], &forebay_binary());
-        assert_fresh(&cluster);
-    }
-    database.await_sql(IDENTITY, "f");
 }
 
 /// When the nodes are killed, their journals contain acknowledged writes that the database does not

@@ -86,7 +86,7 @@ pub fn check_groups(origin: &Origin, groups: Vec<GroupConfig>) -> BoxFuture<'sta
     if groups.is_empty() {
         return std::future::ready(CheckReport::default()).boxed();
     }
-    prepare(OriginConfig { replica_identity: origin.replica_identity(), ..origin.config().clone() }, groups)
+    prepare(origin.config().clone(), groups)
 }
 
 /// As [`examine`], without the findings that a running node logs itself ([`crate::Warnings`]).

@@ -52,10 +52,6 @@ pub struct FeedConfig {
     pub is_paused: Arc<AtomicBool>,
     /// The tables that the feed `wal` leaves to migrations.
     pub aside: Arc<AsideTables>,
-    /// False while the cluster can have nodes before version 0.12, which need the former objects in the database.
-    pub is_upgraded: Arc<AtomicBool>,
-    /// True if the feed may give its objects to a role that outlasts its login.
-    pub may_transfer_ownership: Arc<AtomicBool>,
     /// True if the feed sends [marks](super::FeedEvent::Mark).
     pub sends_marks: bool,
 }
@@ -70,9 +66,7 @@ impl FeedConfig {
             name,
             max_retained: *feed_max_retained,
             kafka,
-            replica_identity: origin.replica_identity(),
-            is_upgraded: origin.upgraded(),
-            may_transfer_ownership: origin.may_transfer_ownership(),
+            replica_identity: origin.config().replica_identity,
             is_paused: Arc::clone(origin.feeds_paused()),
             ..FeedConfig::new(term, checkpoint)
         }
@@ -98,21 +92,11 @@ impl FeedConfig {
             endpoints: None,
             is_paused: Arc::default(),
             aside: Arc::default(),
-            is_upgraded: Arc::new(true.into()),
-            may_transfer_ownership: Arc::new(true.into()),
             sends_marks: false,
         }
     }
 
     pub(super) fn is_paused(&self) -> bool {
         self.is_paused.load(Relaxed)
-    }
-
-    pub(super) fn may_transfer_ownership(&self) -> bool {
-        self.may_transfer_ownership.load(Relaxed)
-    }
-
-    pub(super) fn is_upgraded(&self) -> bool {
-        self.is_upgraded.load(Relaxed)
     }
 }

@@ -98,8 +98,6 @@ pub struct OriginConfig {
 /// The setting `--feed-replica-identity`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaIdentity {
-    /// [`Self::Full`], except in a cluster that was formed before version 0.10.
-    Auto,
     Full,
     Keep,
 }
@@ -122,7 +120,7 @@ impl OriginConfig {
             max_lifetime: Duration::from_secs(1800),
             feed_name: "forebay".to_owned(),
             feed_max_retained: 4 << 30,
-            replica_identity: ReplicaIdentity::Auto,
+            replica_identity: ReplicaIdentity::Full,
             feed_down_ttl: Duration::from_secs(10),
             is_feed_required: false,
             tables_are_read_only: false,

@@ -88,7 +88,7 @@ pub use origin::query_feed::feed_for_queries;
 pub use origin::{AuditConnection, CacheOnlyGroup, DatabaseFacts, GroupsWatch, Origin};
 pub use postgres::is_relative_time;
 pub use rule::Lookup;
-pub use rule::keying::{Derived, DerivedGroups, Keying, group_index, group_index_of, is_plain_part, is_wide_part};
+pub use rule::keying::{Derived, DerivedGroups, Keying, group_index, group_index_of, is_wide_part};
 pub use sasl::SaslMechanism;
 pub use session::SessionError;
 pub use snapshot::{NoSnapshot, Snapshot, Xid};

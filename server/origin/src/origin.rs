@@ -26,7 +26,6 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 
 use crate::config::OriginConfig;
-use crate::config::ReplicaIdentity;
 use crate::config::diagnostic::Diagnostic;
 use crate::endpoint::Endpoint;
 use crate::group::key_types::KeyKind;
@@ -66,12 +65,6 @@ pub struct Origin {
     has_read_only: AtomicBool,
     /// True if changes can name parts of a group.
     has_parts: AtomicBool,
-    /// See [`Origin::set_older_cluster`].
-    is_of_older_cluster: AtomicBool,
-    /// See [`Origin::set_upgraded`].
-    is_upgraded: Arc<AtomicBool>,
-    /// See [`Origin::allow_ownership_transfer`].
-    may_transfer_ownership: Arc<AtomicBool>,
     /// See [`Origin::feeds_paused`].
     are_feeds_paused: Arc<AtomicBool>,
     /// See [`Origin::set_database_left`].
@@ -140,9 +133,6 @@ impl Origin {
                 has_current_reads: AtomicBool::new(false),
                 has_read_only: AtomicBool::new(false),
                 has_parts: AtomicBool::new(false),
-                is_of_older_cluster: AtomicBool::new(false),
-                is_upgraded: Arc::new(true.into()),
-                may_transfer_ownership: Arc::new(true.into()),
                 waiting: Arc::new(WaitingLoads::new(config.max_waiting_loads)),
                 window: window.map(Arc::new),
                 memory: Arc::new(LoadMemory::new(config.max_value_with(0))),
@@ -161,45 +151,9 @@ impl Origin {
         &self.config
     }
 
-    /// Signals each [`Origin::replace`], and each change by [`Origin::set_upgraded`] or
-    /// [`Origin::allow_ownership_transfer`].
+    /// Signals each [`Origin::replace`].
     pub fn watch_groups(&self) -> GroupsWatch {
         self.current_groups.subscribe()
-    }
-
-    /// Notes whether the cluster was formed before [`ReplicaIdentity::Auto`] altered tables.
-    pub fn set_older_cluster(&self, is_older: bool) {
-        self.is_of_older_cluster.store(is_older, Relaxed);
-    }
-
-    /// Set to false while the cluster can have nodes before version 0.12. They need the former
-    /// objects of the feeds in the database.
-    pub fn set_upgraded(&self, is_upgraded: bool) {
-        self.current_groups.send_if_modified(|_| self.is_upgraded.swap(is_upgraded, Relaxed) != is_upgraded);
-    }
-
-    /// The flag of [`Origin::set_upgraded`], for a feed that runs.
-    pub fn upgraded(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.is_upgraded)
-    }
-
-    /// Set to false while the cluster can have nodes before version 0.15. They alter only objects that
-    /// their login owns, so the feeds must not give these to another role.
-    pub fn allow_ownership_transfer(&self, is_allowed: bool) {
-        self.current_groups.send_if_modified(|_| self.may_transfer_ownership.swap(is_allowed, Relaxed) != is_allowed);
-    }
-
-    /// The flag of [`Origin::allow_ownership_transfer`], for a feed that runs.
-    pub fn may_transfer_ownership(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.may_transfer_ownership)
-    }
-
-    /// The setting as it applies to this cluster.
-    pub fn replica_identity(&self) -> ReplicaIdentity {
-        match self.config.replica_identity {
-            ReplicaIdentity::Auto if self.is_of_older_cluster.load(Relaxed) => ReplicaIdentity::Keep,
-            setting => setting,
-        }
     }
 
     /// The longest lifetime of an entry whose changes no feed reports.

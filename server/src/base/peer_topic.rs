@@ -3,8 +3,6 @@
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerTopic {
-    /// An earlier release revokes leases on hot keys. This process never has any.
-    Revocation = 0x80,
     Tracking = 0x81,
     Meter = 0x82,
     Sync = 0x83,
@@ -22,8 +20,8 @@ impl PeerTopic {
     #[inline]
     pub fn of(request: &[u8]) -> Option<PeerTopic> {
         use PeerTopic::*;
-        let first = *request.first().filter(|byte| **byte >= Revocation as u8)?;
-        [Revocation, Tracking, Meter, Sync, PubSub, Console, Reads, Audit, Processes, Queries, Migrations]
+        let first = *request.first().filter(|byte| **byte >= Tracking as u8)?;
+        [Tracking, Meter, Sync, PubSub, Console, Reads, Audit, Processes, Queries, Migrations]
             .into_iter()
             .find(|topic| *topic as u8 == first)
     }

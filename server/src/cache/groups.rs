@@ -51,7 +51,6 @@ pub mod held;
 pub mod history;
 mod invalidated;
 pub mod key_types;
-mod level;
 pub mod saved_tables;
 mod service;
 pub mod sets;

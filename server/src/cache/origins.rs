@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_cluster::MemberStatus;
-use forebay_cluster::levels;
 use forebay_cluster::membership::{OriginCheck, OriginComparison};
 use forebay_cluster::state::StateChange;
 use futures_util::future::BoxFuture;
@@ -87,8 +86,7 @@ fn next_member(here: &LocalMember) -> Option<(String, u64)> {
     let others = state
         .members()
         .filter(|it| it.number != own && (it.status == MemberStatus::Up || differs && it.may_store_slots()));
-    let able =
-        others.filter(|it| it.release() >= levels::MEMBER_SETTINGS && state.setting(it.number, ORIGIN) != Some(UNSET));
+    let able = others.filter(|it| state.setting(it.number, ORIGIN) != Some(UNSET));
     let next = able.min_by_key(|member| (member.number < own, member.number))?;
     Some((next.description.peer_address(), next.since_epoch))
 }

@@ -72,8 +72,6 @@ pub struct Settings {
     pub active_defrag_ignore_bytes: AtomicU64,
     /// The percentage of the memory in use that may be wasted without a compaction.
     pub active_defrag_threshold_lower: AtomicU64,
-    /// Has no effect. Programs of earlier releases may read and set it.
-    pub hot_key_reads: AtomicU64,
     /// The reads that this process sends to replicas, including its own.
     pub replica_reads: AtomicCell<ReplicaReads>,
     /// How many database changes a second are sampled to measure freshness
@@ -216,7 +214,6 @@ impl Default for Settings {
             active_defrag: AtomicBool::new(true),
             active_defrag_ignore_bytes: AtomicU64::new(defaults::WASTE_IGNORED),
             active_defrag_threshold_lower: AtomicU64::new(defaults::WASTE_PERCENT),
-            hot_key_reads: AtomicU64::new(0),
             replica_reads: AtomicCell::default(),
             audit_interval: AtomicCell::default(),
             freshness_samples: AtomicU64::new(0),

@@ -349,7 +349,7 @@ impl Replication {
         marks.sort_unstable_by_key(|mark| mark.slot);
         let slots = || marks.chunk_by(|one, next| one.slot == next.slot);
         let prompt = self.prompt_peers(slots(), wanted);
-        let delivery = |peer| if prompt.contains(&peer) { Delivery::Urgent } else { self.usual_delivery() };
+        let delivery = |peer| if prompt.contains(&peer) { Delivery::Urgent } else { Delivery::Batched };
         self.ask_peers(recorded, delivery);
         // Peers process their records in order. So after the latest one, the others rarely wait.
         let latest = slots().max_by_key(|of_slot| of_slot.iter().map(|mark| mark.ticket).max());

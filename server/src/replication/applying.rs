@@ -52,7 +52,7 @@ impl Replication {
             }
             Record::Follow { former_epoch, position, .. } => {
                 log.expect_owner(from, position.epoch)?;
-                log.follow_from(stream, *former_epoch, *position, self.backlog.is_on())?;
+                log.follow_from(stream, *former_epoch, *position)?;
             }
             Record::Continue { since, position, .. } => {
                 log.expect_owner(from, *since)?;
@@ -205,13 +205,7 @@ fn apply_effect(
 
 impl SlotLog {
     /// Continues at the owner's `position`, if the replica has it in that epoch or in the former one.
-    fn follow_from(
-        &mut self,
-        stream: u64,
-        former_epoch: u64,
-        position: Position,
-        may_catch_up: bool,
-    ) -> Result<(), ApplyError> {
+    fn follow_from(&mut self, stream: u64, former_epoch: u64, position: Position) -> Result<(), ApplyError> {
         // From here on, the replica ignores the slot's records from earlier streams, even if it needs a sync.
         let is_catching_up = self.is_catching_up_by(stream);
         self.state = ReplicaState::default();
@@ -222,7 +216,7 @@ impl SlotLog {
             return Ok(());
         }
         self.is_behind = true;
-        if !may_catch_up || !self.is_at_its_position() || self.skips_digests {
+        if !self.is_at_its_position() || self.skips_digests {
             return Err(ApplyError::Diverged);
         }
         Err(ApplyError::Behind(Lag { position: self.position, is_restored: self.is_restored }))

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use forebay_cluster::NodeNumber;
@@ -34,8 +34,6 @@ const LARGEST_SHARE: usize = 16;
 
 #[derive(Default)]
 pub struct Backlog {
-    /// True once all nodes can catch up. Until then, nothing is kept.
-    pub(crate) is_on: AtomicBool,
     own: Lane,
     others: RwLock<BTreeMap<NodeNumber, Arc<Lane>>>,
     /// The length of `others`, for threads that hold the lock of a lane.
@@ -66,11 +64,6 @@ struct Block {
 }
 
 impl Backlog {
-    #[inline]
-    pub(super) fn is_on(&self) -> bool {
-        self.is_on.load(Relaxed)
-    }
-
     /// Keeps an effect of this node. `record` continues in `rest`. `last` is the slot's latest effect.
     #[inline]
     pub(super) fn keep_own(&self, last: &mut Address, record: &[u8], rest: &[u8]) {
@@ -137,9 +130,6 @@ impl Backlog {
 
     #[inline]
     fn keep(&self, lane: &Lane, last: &mut Address, parts: [&[u8]; 2]) {
-        if !self.is_on() {
-            return;
-        }
         let (previous, mut blocks) = (std::mem::take(last).0.to_le_bytes(), lane.0.lock());
         let size = previous.len() + parts[0].len() + parts[1].len();
         let has_room = blocks.list.back().is_some_and(|block| block.bytes.len() + size <= BLOCK);
@@ -208,10 +198,6 @@ mod tests {
     use super::*;
     use crate::replication::effect::Effect;
 
-    fn backlog() -> Backlog {
-        Backlog { is_on: true.into(), ..Backlog::default() }
-    }
-
     fn record(slot: u16, sequence: u64, size: usize) -> Vec<u8> {
         let (mut record, entry) = (Vec::new(), vec![sequence as u8; size]);
         Record::Effect { slot, sequence, effect: Effect::Put { db: 0, key: b"k", entry: &entry } }.write(&mut record);
@@ -220,7 +206,7 @@ mod tests {
 
     #[test]
     fn the_effects_of_a_slot_are_found_across_lanes_and_blocks() {
-        let (backlog, mut last, mut other) = (backlog(), Address::default(), Address::default());
+        let (backlog, mut last, mut other) = (Backlog::default(), Address::default(), Address::default());
         let (lane, sizes) = (backlog.lane_of(NodeNumber(2)), [10, BLOCK - 30, 5, 3 * BLOCK, 0, 9_000, 9_000]);
         let records: Vec<_> = (1..).zip(sizes).map(|(sequence, size)| record(7, sequence, size)).collect();
         for (sequence, bytes) in (1..).zip(&records) {
@@ -240,7 +226,7 @@ mod tests {
     #[test]
     fn nothing_is_found_across_an_effect_that_was_not_kept() {
         for skipped in [None, Some(LIMIT / LARGEST_SHARE)] {
-            let (backlog, mut last) = (backlog(), Address::default());
+            let (backlog, mut last) = (Backlog::default(), Address::default());
             backlog.keep_own(&mut last, &record(7, 1, 10), &[]);
             skipped.inspect(|size| backlog.keep_own(&mut last, &record(7, 2, *size), &[]));
             assert_eq!(backlog.effects(7, last, 1, 2), None);
@@ -251,7 +237,7 @@ mod tests {
 
     #[test]
     fn an_idle_lane_keeps_only_its_last_block() {
-        let (backlog, mut last) = (backlog(), Address::default());
+        let (backlog, mut last) = (Backlog::default(), Address::default());
         (1..=3).for_each(|sequence| backlog.keep_own(&mut last, &record(7, sequence, BLOCK / 2), &[]));
         let left =
             [Duration::ZERO, 2 * RETENTION_TIME].map(|age| (backlog.expire(Instant::now() + age), backlog.bytes()).1);
@@ -260,7 +246,7 @@ mod tests {
 
     #[test]
     fn a_busy_owner_displaces_only_its_own_effects() {
-        let (backlog, mut of_dead, mut of_busy) = (backlog(), Address::default(), Address::default());
+        let (backlog, mut of_dead, mut of_busy) = (Backlog::default(), Address::default(), Address::default());
         let [dead, busy] = [2, 3].map(|owner| backlog.lane_of(NodeNumber(owner)));
         backlog.keep_applied(&dead, &mut of_dead, &record(7, 1, 10)[LENGTH..]);
         let count = (LIMIT / 4_000) as u64;

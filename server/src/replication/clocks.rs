@@ -31,8 +31,6 @@ const READING_LIFETIME: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct PeerClocks {
-    /// True once all nodes can read [`Record::Clock`].
-    pub(crate) are_sent: AtomicBool,
     readings: Mutex<BTreeMap<NodeNumber, Reading>>,
     is_any_behind: AtomicBool,
     warnings: LogLimit<1>,
@@ -67,10 +65,8 @@ impl PeerClocks {
     }
 
     pub(super) fn send(&self, peer: &Peer, now: UnixMillis) {
-        if self.are_sent.load(Relaxed) {
-            let mut record = Record::Clock { now }.encode();
-            peer.outbox.push(peer.outbox.generation(), &Shared::new(&mut record, 0));
-        }
+        let mut record = Record::Clock { now }.encode();
+        peer.outbox.push(peer.outbox.generation(), &Shared::new(&mut record, 0));
     }
 
     pub(super) fn note(&self, peer: NodeNumber, time: UnixMillis, now: UnixMillis) {

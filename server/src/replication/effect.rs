@@ -51,7 +51,7 @@ pub enum Record<'r> {
     /// A partial sync begins at the replica's `position` ([`super::catch_up`]). The owner has taken the
     /// slot over in epoch `since`. This is the answer to [`ReplicaReply::Behind`].
     Continue { slot: u16, since: u64, position: Position },
-    /// A part of the next `Entry` ([`super::huge`]). Only nodes since version 0.11 can read this.
+    /// A part of the next `Entry` ([`super::huge`]).
     Piece { slot: u16, db: u16, key: &'r [u8], piece: &'r [u8] },
     /// One entry of a full sync. `entry` is empty after pieces.
     Entry { slot: u16, db: u16, key: &'r [u8], entry: &'r [u8] },
@@ -75,9 +75,9 @@ pub enum Record<'r> {
     Resume { slot: u16 },
     /// The answer to [`ReplicaReply::Renew`].
     ReadLease { terms: LeaseTerms },
-    /// The owner's time of day. Only nodes since version 0.11 can read this.
+    /// The owner's time of day.
     Clock { now: UnixMillis },
-    /// Asks for [`ReplicaReply::Synced`]. Only nodes since version 0.15 can read this.
+    /// Asks for [`ReplicaReply::Synced`].
     Sync,
 }
 

@@ -99,9 +99,9 @@ impl<'p> FullSyncs<'p> {
             return false;
         };
         replication.counts.sync_steps.fetch_add(1, Relaxed);
-        let mut huge = replication.sends_pieces.load(Relaxed).then(Vec::new);
+        let mut huge = Vec::new();
         let next = self.send_entries(&keyspace, &mut log, slot, cursor, &mut huge);
-        for (db, key) in huge.iter().flatten() {
+        for (db, key) in &huge {
             if let Some(departure) = OutgoingValue::begin(&mut keyspace, &host.store().key(*db, slot, key)) {
                 self.departures.push_back(departure);
                 self.buffer.clear();
@@ -120,20 +120,20 @@ impl<'p> FullSyncs<'p> {
     }
 
     /// Sends entries from `cursor` on, except entries that are longer than [`MAX_RECORD`]. Returns
-    /// the next cursor, or `None` after the last entry. With `huge`, it only lists huge collections.
+    /// the next cursor, or `None` after the last entry. Huge collections are only listed in `huge`.
     fn send_entries(
         &mut self,
         keyspace: &Keyspace<'_>,
         log: &mut SlotLog,
         slot: u16,
         cursor: SlotCursor,
-        huge: &mut Option<Vec<(u16, Vec<u8>)>>,
+        huge: &mut Vec<(u16, Vec<u8>)>,
     ) -> Option<SlotCursor> {
         let (buffer, mut parts, mut entries) = (&mut self.buffer, Vec::new(), 0);
         buffer.clear();
         let next = keyspace.visit_slot(slot, cursor, &mut |stored| {
             budget::note_transfer();
-            if let Some(huge) = huge.as_mut().filter(|_| is_huge(&stored)) {
+            if is_huge(&stored) {
                 huge.push((stored.db(), stored.key().to_vec()));
                 return false;
             }

@@ -21,6 +21,7 @@ use forebay_store::Keyspace;
 use parking_lot::MutexGuard;
 
 use super::effect::{LENGTH, MAX_RECORD, Writer};
+use super::outbox::Delivery;
 use super::outbox::Shared;
 use super::peer::Peer;
 use super::recording::{ChangedKey, write_changes, write_removals};
@@ -89,7 +90,7 @@ impl Replication {
         for PeerRecord { peer, generation, slots, ticket } in &mut peers {
             let mut record = Vec::with_capacity(slots.len() + 2 * LENGTH);
             Writer::joint(&mut record, slots);
-            let delivery = self.usual_delivery().for_replica(prompt == Some(peer.number));
+            let delivery = Delivery::Batched.for_replica(prompt == Some(peer.number));
             *ticket = peer.outbox.push_as(*generation, &Shared::new(&mut record, 1), delivery);
         }
         for SlotRecord { changes, log, .. } in &slots {

@@ -124,7 +124,7 @@ impl Replication {
         self.end_read_leases(&mut log, slot, here, listed);
         let holds = listed.replicas.contains(&here) || listed.syncing.contains(&here);
         if log.is_restored && listed.owner.is_some_and(|owner| owner != here) {
-            if self.backlog.is_on() && listed.syncing.contains(&here) {
+            if listed.syncing.contains(&here) {
                 // The data may catch up. Until then, it lacks the other owner's writes.
                 log.missed = Some(Missed::Writes);
             } else {

@@ -195,7 +195,7 @@ impl Replication {
         if !log.replicas.is_empty() {
             let mut record = Record::Effect { slot, sequence, effect }.encode();
             self.backlog.keep_own(&mut log.last_effect, &record, &[]);
-            log.send(Shared::new(&mut record, 1), self.usual_delivery(), |_| ());
+            log.send(Shared::new(&mut record, 1), Delivery::Batched, |_| ());
         }
     }
 
@@ -211,14 +211,8 @@ impl Replication {
         let mut tickets = SmallVec::<[Option<u64>; 4]>::new();
         self.backlog.keep_own(&mut log.last_effect, record, large.as_deref().unwrap_or_default());
         let parts = large.map_or_else(Vec::new, |large| vec![std::mem::take(record).into(), large]);
-        log.send(Shared::with_parts(parts, record, 1), self.usual_delivery(), |ticket| tickets.push(ticket));
+        log.send(Shared::with_parts(parts, record, 1), Delivery::Batched, |ticket| tickets.push(ticket));
         recorded.note(slot, log, tickets);
-    }
-
-    /// The delivery of a change to all replicas but the prompt one.
-    #[inline]
-    pub(super) fn usual_delivery(&self) -> Delivery {
-        if self.sends_batches.load(Relaxed) { Delivery::Batched } else { Delivery::Urgent }
     }
 
     /// Appends the slot's last effect to the append-only log. True if a reply must wait for the disk.

@@ -183,7 +183,6 @@ mod tests {
             KeyspaceEvents,
             Users,
             Functions,
-            FormedBy,
             Placement,
             Losses,
             GroupsFile,

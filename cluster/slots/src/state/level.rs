@@ -36,12 +36,6 @@ impl ClusterState {
         self.facts.items(Subject::Level).map(|(release, _)| Release::of(release)).max().unwrap_or(Release::OLDEST)
     }
 
-    /// The release that has formed the cluster. `None` if that was before version 0.10, or if the cluster
-    /// has lost its log since. A default that changes applies only to newer clusters.
-    pub fn formed_by(&self) -> Option<Release> {
-        self.facts.get(Subject::FormedBy).map(Release::of)
-    }
-
     /// The member with the oldest release. Members that are down count, because they may return.
     pub fn oldest_member(&self) -> Option<&Member> {
         self.members().min_by_key(|member| member.release())
@@ -56,10 +50,9 @@ impl ClusterState {
         (!members.is_empty()).then(|| members.join(", "))
     }
 
-    /// A member that is listed with a release before [`Release::OLDEST_PEER`]. After a restart of all
-    /// nodes with a later release, each is listed so until it has joined again.
-    pub fn outdated_member(&self) -> Option<&Member> {
-        self.oldest_member().filter(|member| member.release() < Release::OLDEST_PEER)
+    /// True if nodes of [`Release::OLDEST_PEER`] would keep to formats that this release no longer uses.
+    pub fn has_outdated_level(&self) -> bool {
+        self.oldest_member().is_some() && self.level() < Release::OLDEST_PEER
     }
 
     /// The members that may serve, and that are listed with a release before `release`.
@@ -83,14 +76,6 @@ impl ClusterState {
 }
 
 impl StateChange {
-    /// Lets a change of [`StateChange::begin`] also store [`ClusterState::formed_by`].
-    pub fn formed_by(mut self, release: Release) -> StateChange {
-        if let StateChange::Record { facts, .. } = &mut self {
-            facts.push(Subject::FormedBy.fact(release.to_string()));
-        }
-        self
-    }
-
     /// Lets the cluster use the formats of `release`, as soon as all members can read them.
     pub fn raise_level(release: Release) -> StateChange {
         StateChange::record([Subject::Level.fact_about(release, "")])

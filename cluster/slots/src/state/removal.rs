@@ -13,7 +13,7 @@
 //!    began below that level, a member that has announced none is never spare.
 
 use super::{ClusterState, MIN_ACKS, Member, MemberStatus, Slot, SnapshotMark};
-use crate::release::levels;
+use crate::release::Release;
 use crate::slots::NodeNumber;
 
 /// The setting by which a member announces the cluster's count of lost slots.
@@ -32,8 +32,8 @@ impl ClusterState {
     /// True if the member is away, and its disk or memory may have data that the cluster has lost.
     pub fn may_have_lost_data(&self, member: &Member) -> bool {
         let seen = self.setting(member.number, SEEN_LOSSES).and_then(|count| count.parse().ok()).unwrap_or(0);
-        let is_uncounted = self.setting(member.number, MIN_ACKS).is_none()
-            && self.formed_by().is_none_or(|release| release < levels::LAST_COPY_WAIT);
+        // A member of an earlier release may have served at a level that counts no losses.
+        let is_uncounted = self.setting(member.number, MIN_ACKS).is_none() && member.release() <= Release::OLDEST_PEER;
         is_away(member)
             && (is_uncounted
                 || seen < self.losses().total

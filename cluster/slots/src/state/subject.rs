@@ -43,7 +43,6 @@ pub enum Subject {
     Functions,
     /// An empty fact for each release to which the feature level was raised.
     Level,
-    FormedBy,
     Placement,
     /// For each node: the state of its snapshot.
     SnapshotMark,
@@ -104,7 +103,6 @@ impl Subject {
             Subject::Users => "versioned/users",
             Subject::Functions => "versioned/functions",
             Subject::Level => "level/",
-            Subject::FormedBy => "formed by",
             Subject::Placement => "placement",
             Subject::SnapshotMark => "snapshot/",
             Subject::KeptCopy => "kept/",

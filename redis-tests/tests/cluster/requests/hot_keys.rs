@@ -56,8 +56,7 @@ mod faults {
     /// down, is killed, and is paused. The history must stay linearizable.
     #[test]
     fn a_hot_key_is_never_read_stale() {
-        let mut cluster =
-            Cluster::start(ClusterOptions::with("--copies 3 --min-acks 2 --hot-key-reads 20 --replica-reads always"));
+        let mut cluster = Cluster::start(ClusterOptions::with("--copies 3 --min-acks 2 --replica-reads always"));
         let (keys, writes, rest) = (3, 0.01, Duration::from_micros(500));
         let mut registers = Registers::new(RegisterOptions { keys, writes, rest, ..options("hot") });
         let names = registers.names();

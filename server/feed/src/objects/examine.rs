@@ -167,9 +167,6 @@ impl Examined {
         if !catalog.to_alter.is_empty() {
             self.comment("the feed \"wal\" needs the old rows of these tables, and alters them itself");
             self.comment("while a table is too busy for that, its updates can invalidate every key of its groups");
-            self.comment(
-                "a cluster that was formed before version 0.10 does so only with --feed-replica-identity full",
-            );
         }
         for member in catalog.to_alter.iter().flatten() {
             self.statement(&member.statement());

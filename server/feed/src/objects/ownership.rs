@@ -54,7 +54,7 @@ impl FeedContext {
         kind: Feed,
         tables: &BTreeMap<TableName, Table>,
     ) -> Result<bool, SessionError> {
-        if self.ownership.is_refused || !self.config.may_transfer_ownership() || tables.is_empty() {
+        if self.ownership.is_refused || tables.is_empty() {
             return Ok(false);
         }
         let (feed, oids) = (&self.config.name, Vec::from_iter(tables.values().map(|table| table.oid)));

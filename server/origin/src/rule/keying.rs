@@ -11,7 +11,7 @@ use crate::group::invalidation::Open;
 use crate::group::pattern::{Argument, NULL};
 use crate::postgres::{canonical, is_printed_integer, is_printed_uuid};
 
-/// The first bytes of the names of parts. Nodes before version 0.10 index only plain ones.
+/// The first bytes of the names of parts.
 const PLAIN: u8 = 0;
 const FOLDED: u8 = 1;
 const UNCERTAIN: u8 = 2;
@@ -159,11 +159,6 @@ pub fn group_index_of(part: &[u8]) -> Option<&[u8]> {
 /// True if most changes of the group name this part.
 pub fn is_wide_part(part: &[u8]) -> bool {
     matches!(part.first(), Some(&(GROUP_INDEX | UNCERTAIN)))
-}
-
-/// True if nodes before version 0.10 know the part.
-pub fn is_plain_part(part: &[u8]) -> bool {
-    part.first() == Some(&PLAIN)
 }
 
 /// `None` if the key belongs to the [`uncertain_part`].

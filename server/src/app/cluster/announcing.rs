@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::levels;
 use forebay_cluster::membership::NODE_TIMEOUT;
 use forebay_cluster::state::{Applied, StateChange};
 use forebay_cluster::{ClusterState, MemberStatus, NodeNumber};
@@ -41,7 +40,7 @@ pub async fn keep_announced(node: Node) -> Infallible {
 
 /// Proposes the settings that `state` lacks. Returns true if a later state may have them.
 pub(super) async fn announce(node: &Node, state: &ClusterState, number: NodeNumber) -> bool {
-    let Some(here) = node.member().filter(|_| state.level() >= levels::MEMBER_SETTINGS) else { return false };
+    let Some(here) = node.member() else { return false };
     let lacking =
         own_settings(node, here, state).into_iter().filter(|(name, value)| state.setting(number, name) != Some(value));
     let settings: Vec<_> = lacking.map(|(name, value)| (name.to_owned(), value)).collect();

@@ -65,8 +65,6 @@ pub struct ClusterConfig {
     pub allows_other_origin: bool,
     /// The text of `--tables`, which the members compare.
     pub tables: Option<String>,
-    /// Only for `CONFIG GET`.
-    pub hot_key_reads: u64,
     /// The node's capacity relative to other nodes (`--weight`), in thousandths.
     pub weight: u32,
 }
@@ -132,7 +130,6 @@ impl ClusterConfig {
             remove_after: reader.optional("remove-after", parse::time),
             allows_other_origin: reader.value("allow-other-origin", parse::switch),
             tables: reader.optional("tables", |text| Ok(text.to_owned())),
-            hot_key_reads: reader.value("hot-key-reads", parse::count),
             weight: reader.value("weight", parse::weight),
         };
         if reader.is_of_preset("min-acks") {

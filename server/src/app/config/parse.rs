@@ -317,7 +317,7 @@ pub(super) fn uses_triggers(text: &str) -> Result<bool, BadValue> {
 }
 
 pub(super) fn replica_identity(text: &str) -> Result<ReplicaIdentity, BadValue> {
-    choice(text, &[("auto", ReplicaIdentity::Auto), ("full", ReplicaIdentity::Full), ("keep", ReplicaIdentity::Keep)])
+    choice(text, &[("auto", ReplicaIdentity::Full), ("full", ReplicaIdentity::Full), ("keep", ReplicaIdentity::Keep)])
 }
 
 pub(super) fn debug_commands(text: &str) -> Result<DebugCommands, BadValue> {

@@ -291,14 +291,6 @@ static SETTINGS: &[Setting] = &[
     .of_nodes(NO_DATA),
     Setting::new(
         Topic::Cluster,
-        "hot-key-reads",
-        "COUNT",
-        "500",
-        "Has no effect, because replicas answer the reads of hot keys",
-    )
-    .of_nodes(NO_DATA),
-    Setting::new(
-        Topic::Cluster,
         "replica-reads",
         "MODE",
         "auto",
@@ -579,8 +571,7 @@ static SETTINGS: &[Setting] = &[
         "feed-replica-identity",
         "MODE",
         "auto",
-        "Whether the feed sets REPLICA IDENTITY FULL on tables whose rules need it: full, keep, or auto, which is full \
-         unless the cluster was formed by release 0.9.0 or earlier",
+        "Whether the feed sets REPLICA IDENTITY FULL on tables whose rules need it: auto or full does, and keep does not",
     )
     .of_nodes(NO_LOADS),
     Setting::new(

@@ -392,7 +392,6 @@ fn settings(config: &Config, access: &Access) -> Settings {
     settings.maxmemory.store(config.maxmemory, Relaxed);
     budget::set_maxmemory(config.maxmemory);
     settings.is_policy_chosen.store(config.maxmemory_policy.is_some(), Relaxed);
-    settings.hot_key_reads.store(config.role.member().map_or(0, |member| member.hot_key_reads), Relaxed);
     settings.replica_reads.store(config.replica_reads);
     settings.audit_interval.store(config.audit_interval);
     settings.freshness_samples.store(config.freshness_samples, Relaxed);

@@ -24,7 +24,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
 
-use forebay_cluster::levels;
 use forebay_origin::{Origin, Rules, length};
 use forebay_store::{Stamp, UnixMillis};
 use tracing::warn;
@@ -135,13 +134,10 @@ async fn repeat<F: Future>(step: impl Fn() -> F) -> Infallible {
     }
 }
 
-/// A feed leader of an earlier release tells no watermark.
 fn select_feeds(cache: &Cache, origin: &Origin) {
-    let oldest = cache.core.member().and_then(|it| Some(it.membership.state().borrow().oldest_member()?.release()));
     let (groups, mut watermarks) = (origin.groups(), cache.freshness.watermarks.feeds.lock());
     for feed in MARKED {
-        let is_watched =
-            groups.answered_user_of(feed).is_some() && oldest.is_none_or(|oldest| oldest >= levels::STALENESS_LIMIT);
+        let is_watched = groups.answered_user_of(feed).is_some();
         watermarks[feed as usize] = watermarks[feed as usize].or_else(|| Some(Watermark::new())).filter(|_| is_watched);
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_advisor::CheckReport;
-use forebay_cluster::Release;
 use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, GroupsError};
 use forebay_cluster::membership::{Membership, ProposeError};
 use forebay_cluster::state::{Applied, ClusterState, Refusal, StateChange};
@@ -15,7 +14,7 @@ use tracing::info;
 use super::history::History;
 use super::service::{GroupsService, refused};
 use super::sets::{GroupSets, sets_in};
-use super::{MAX_TEXT, compute, file, level};
+use super::{MAX_TEXT, compute, file};
 
 /// The longest time that `apply` waits until this node uses the groups that the cluster has agreed
 /// on.
@@ -93,14 +92,11 @@ impl GroupsService {
         let present = used.as_ref().map_or_else(|| self.present(), |used| used.iter().cloned().collect());
         let (is_agreed, own_groups, request) =
             (used.map(|used| used.version()) == former, Arc::clone(own), Arc::clone(wanted));
-        let Change { before, after, text, needed, mut applied } =
+        let Change { before, after, text, mut applied } =
             compute(move || Change::plan(&state, present, is_agreed, &own_groups, &request)).await?;
         let former = former.unwrap_or_default();
         if wanted.is_dry_run {
             return Ok(Some(applied));
-        }
-        if let Some(needed) = needed {
-            level::raise(membership, needed).await?;
         }
         // The leader decides whether anything differs, because the state of this node may be old.
         match membership
@@ -203,8 +199,6 @@ struct Change {
     after: GroupSets,
     /// The text of `after`.
     text: String,
-    /// The feature level that it needs, if the cluster lacks that.
-    needed: Option<Release>,
     applied: AppliedGroups,
 }
 
@@ -243,7 +237,7 @@ impl Change {
             notes: notes_on_sets(&before, &after),
             ..differences(&served, &after.groups)
         };
-        Ok(Change { needed: level::needed(state, &after)?, before, after, text, applied })
+        Ok(Change { before, after, text, applied })
     }
 }
 

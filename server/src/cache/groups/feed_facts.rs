@@ -1,6 +1,5 @@
 //! The facts in the cluster's state that concern all feeds: their server, and an operator's pause.
 
-use forebay_cluster::levels;
 use forebay_cluster::state::{ClusterState, Fact, StateChange, Subject};
 use forebay_origin::{Origin, ServerId};
 use serde::{Deserialize, Serialize};
@@ -30,9 +29,6 @@ pub struct ServerChange {
 
 /// Tells the origin what a state of the cluster means for its feeds and its connections.
 pub async fn apply(origin: &Origin, state: &ClusterState) {
-    origin.set_older_cluster(state.formed_by().is_none());
-    origin.set_upgraded(state.level() >= levels::CHANGE_TABLE);
-    origin.allow_ownership_transfer(state.level() >= levels::OBJECT_HANDOVER);
     origin.set_feeds_paused(FeedRequest::of(state).pauses).await;
 }
 
@@ -66,12 +62,10 @@ impl FeedRequest {
 
 /// Tells the origin the server that the feeds follow. A node that has just started also leaves the one before it.
 pub(super) fn follow_server(origin: &Origin, state: &ClusterState) {
-    // A feed leader of an earlier release would not update the facts.
-    let is_kept_up = state.oldest_member().is_some_and(|member| member.release() >= levels::FOLLOWED_SERVER);
-    if is_kept_up && origin.followed_server().is_none() {
+    if origin.followed_server().is_none() {
         origin.set_followed_server(state.facts().get(Subject::FormerServer).map(ServerId::from));
     }
-    origin.set_followed_server(recorded_server(state).filter(|_| is_kept_up));
+    origin.set_followed_server(recorded_server(state));
 }
 
 pub fn recorded_server(state: &ClusterState) -> Option<ServerId> {

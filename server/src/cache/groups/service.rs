@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use forebay_cluster::levels;
 use forebay_cluster::membership::groups::{
     AppliedGroups, ApplyGroups, AuditedGroups, GroupsError, GroupsHandler, ListedGroup, ListedGroups, ListedQuery,
     VerifyGroups, WarmGroup, Warming,
@@ -19,7 +18,6 @@ use super::warm::Warmings;
 use crate::cache::freshness::audit::verify::verify;
 use crate::cache::queries::report;
 use crate::cache::{Cache, CacheDriver};
-use crate::core::member::level::require_release;
 
 /// The groups service of one node.
 pub struct GroupsService {
@@ -46,11 +44,6 @@ impl GroupsHandler for GroupsService {
         async move {
             if let Some(name) = wanted.name.as_ref().filter(|name| self.present().iter().all(|it| it.name != **name)) {
                 return Err(no_group(name));
-            }
-            if let Some(member) = self.cache.core.member() {
-                let required =
-                    require_release(&member.membership.state().borrow(), levels::GROUPS_VERIFY, "groups verify");
-                required.map_err(|error| GroupsError::Refused(error.to_string()))?;
             }
             let hint = "run the command again when `forebay cluster status` says that all slots are in place";
             verify(&self.cache, wanted).await.map_err(|problem| refused(&problem, hint))

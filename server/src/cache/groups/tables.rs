@@ -170,7 +170,7 @@ async fn list(driver: &CacheDriver, origin: &Origin, announced: Option<&str>) ->
         }
     };
     *selection = selection.after(&served);
-    if announced.is_none() && cache.core.may_hold_tables() {
+    if announced.is_none() {
         let keys = |group: &GroupConfig| (group.key.to_string(), group.key_types.clone());
         let known: HashMap<_, _> =
             cache.groups.sources.lock().await.tables.iter().map(|it| (it.name.clone(), keys(it))).collect();

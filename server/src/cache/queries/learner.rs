@@ -283,7 +283,9 @@ async fn agree(cache: &Cache, change: Change) -> Result<(), String> {
     let Some(member) = cache.core.member() else { return change.apply_alone(cache).await };
     let has_profile = |query: &LearnedQuery| Profile::split(&query.sql).0.is_some();
     let is_of_port = matches!(&change, Change::Add(queries) if queries.iter().any(has_profile));
-    raise_level(member, if is_of_port { levels::POSTGRES_PORT } else { levels::LEARNED_QUERIES }).await?;
+    if is_of_port {
+        raise_level(member, levels::POSTGRES_PORT).await?;
+    }
     let facts = change.facts(&member.membership.state().borrow());
     let epoch = member.agree(StateChange::record(facts)).await.ok().flatten().ok_or("the cluster has no majority")?;
     let _never_closed = cache.core.changes.subscribe().wait_for(|applied| *applied >= epoch).await.is_ok();

@@ -23,7 +23,7 @@ use crate::command::session::Session;
 use crate::node::Node;
 
 /// Flags in the first byte of a bundle. `RESP3`: the replies must be in RESP3. `NO_TOUCH`: reads do
-/// not count as use of a key. Flag 4 is reserved, because earlier releases use it.
+/// not count as use of a key. Flag 4 is reserved.
 const RESP3: u8 = 1;
 const NO_TOUCH: u8 = 2;
 /// The client uses `CLIENT TRACKING`. Two numbers follow the header: the token by which the owner
@@ -40,7 +40,7 @@ const NAMES_USER: u8 = 32;
 /// answer. Only a node that has named its read leases gets such a bundle ([`crate::core::reads`]).
 const FOR_REPLICAS: u8 = 64;
 
-/// The length of the header: the flags, the database, and bytes that only earlier releases use.
+/// The length of the header: the flags, the database, and reserved bytes.
 const REQUESTS_HEADER: usize = 1 + size_of::<u16>() + UNUSED;
 const UNUSED: usize = 6;
 /// The length of the numbers that [`TRACKS`] adds.

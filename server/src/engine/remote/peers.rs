@@ -132,7 +132,6 @@ impl PeerRequests {
         self.runtime.spawn(async move {
             let node = engine.node();
             match topic {
-                PeerTopic::Revocation => answer.send(&[]),
                 PeerTopic::Tracking => answer.send(&answer_listener(&node.tracking, request).await),
                 PeerTopic::Meter => answer.send(&meter::answer(&node.cache, request)),
                 PeerTopic::PubSub => pubsub::answer(&node.pubsub, request, answer).await,

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use forebay_cluster::state::{ClusterState, Position, SlotSet, SnapshotMark};
-use forebay_cluster::{SLOT_COUNT, files, levels};
+use forebay_cluster::{SLOT_COUNT, files};
 use forebay_journal::segments;
 use tracing::{error, info, warn};
 
@@ -106,7 +106,7 @@ fn reserve_copies(snapshots: &Snapshots, head: &FileHead, state: &ClusterState) 
     let (core, has_log) = (&snapshots.core, head.log.is_some() && snapshots.active_log().is_some());
     let Some((member, here)) = core.member().zip(state.member_by_id(&core.identity.node_id)) else { return };
     let is_only_replica = state.awaits(here.number) && state.slots_waiting_for(here.number).is_empty();
-    if !has_log || !is_only_replica || state.level() < levels::BACKLOG {
+    if !has_log || !is_only_replica {
         return;
     }
     let is_wanted = |slot: &u16| {

@@ -54,15 +54,7 @@ impl<'r> Reader<'r> {
     ) -> Reader<'r> {
         let groups = snapshots.cache.served_groups();
         let is_own = head.cluster == snapshots.core.member().and_then(|member| member.membership.cluster());
-        Reader {
-            snapshots,
-            head,
-            wanted,
-            groups,
-            may_hold: is_own && snapshots.core.may_hold_tables(),
-            are_copies,
-            is_void: false.into(),
-        }
+        Reader { snapshots, head, wanted, groups, may_hold: is_own, are_copies, is_void: false.into() }
     }
 
     pub(super) fn read(&self, path: &Path, host: &dyn Host) -> Result<Contents, Unreadable> {

@@ -41,7 +41,6 @@ pub fn render(node: &Node) -> prometheus::Result<Vec<u8>> {
     disk(node, &mut families);
     cluster::collect(node, &mut families);
     if let Some(member) = node.member() {
-        hot(&mut families);
         replica_reads(node, member, &mut families);
     }
     if let Some(origin) = &node.cache.origin {
@@ -371,17 +370,6 @@ fn replica_reads(node: &Node, member: &LocalMember, families: &mut Families) {
     families.counter("forebay_replica_reads_total", help, node.telemetry.workers.replica_reads());
     let help = "Slots for which this node has a read lease. Their writes wait for this node.";
     families.gauge("forebay_replica_read_slots", help, member.replication.readable.leased().count() as f64);
-}
-
-/// Dashboards of earlier releases may use these metrics.
-fn hot(families: &mut Families) {
-    let help = "Always 0, because replicas answer the reads of hot keys.";
-    for name in ["forebay_hot_keys", "forebay_hot_copies"] {
-        families.gauge(name, help, 0.0);
-    }
-    for name in ["forebay_hot_grants_total", "forebay_hot_take_backs_total", "forebay_hot_copies_served_total"] {
-        families.counter(name, help, 0);
-    }
 }
 
 fn groups(groups: &[GroupStatus], families: &mut Families) {

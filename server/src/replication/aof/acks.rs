@@ -78,9 +78,9 @@ impl DiskAcks {
 }
 
 impl Replication {
-    /// False if the peer has no log, or cannot be asked about it.
+    /// False if the peer has no log.
     pub(in crate::replication) fn may_have_log(&self, peer: &Peer) -> bool {
-        self.asks_for_syncs.load(Relaxed) && !peer.disk.lacks_log.load(Relaxed)
+        !peer.disk.lacks_log.load(Relaxed)
     }
 
     /// Asks the peer to sync, unless an earlier request covers the record `ticket`.

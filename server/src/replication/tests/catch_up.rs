@@ -194,7 +194,6 @@ fn data_that_waits_for_a_partial_sync_counts_as_lacking_the_owners_writes() {
 fn a_late_prompt_replica_is_replaced_by_the_other() {
     run(async {
         let mut scene = Scene::new(8).await;
-        scene.owner.replication.sends_batches.store(true, Relaxed);
         let (replication, slot) = (Arc::clone(&scene.owner.replication), scene.slot);
         let prompt = || replication.log(slot).lock().prompt_replica().unwrap();
         let first = prompt();

@@ -117,7 +117,6 @@ fn run_command(store: &Store, keyspace: &mut Keyspace<'_>, db: u16, args: Args<'
 impl Node {
     fn new(number: NodeNumber, incarnation: Incarnation, now: &Arc<AtomicI64>) -> Arc<Node> {
         let replication = Arc::new(Replication::default());
-        replication.backlog.is_on.store(true, Relaxed);
         Arc::new(Node {
             number,
             incarnation,

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_cluster::levels;
 use forebay_journal::record::{Changes, KeyRecord};
 use forebay_journal::sources::Sources;
 use forebay_origin::NewValue;
@@ -118,9 +117,9 @@ fn record_to_store(
     }
 }
 
-/// True while further journals may arrive, if all nodes can read a record with its sources.
+/// True while further journals may arrive.
 pub(super) fn keeps_sources(writes: &Writes, slot: u16) -> bool {
-    writes.core.has_level(levels::JOURNAL_SOURCES) && writes.behind.unclaimed.lock().0.contains_key(&slot)
+    writes.behind.unclaimed.lock().0.contains_key(&slot)
 }
 
 /// Stores a pending record.

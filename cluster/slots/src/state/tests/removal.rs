@@ -55,8 +55,6 @@ fn no_member_is_spare_at_a_level_that_counts_no_losses() {
     world.settle();
     assert_eq!(world.state.losses().total, 0);
     assert!(world.state.is_settled() && !world.state.is_spare(dead));
-    world.apply(StateChange::record([]).formed_by(Release::current()));
-    assert!(world.state.is_spare(dead), "in a newer cluster, the member has died before its first announcement");
 }
 
 #[test]

@@ -106,13 +106,13 @@ impl Triggers {
         if needs_rows { by_rows } else { Triggers { kinds: BY_STATEMENTS, ..by_rows } }
     }
 
-    /// The function is in the table's schema.
+    /// Triggers of an earlier format, to compare with present ones. The function is in the table's schema.
     fn notifying(feed: &str, name: &TableName, table: &Table, present: &Present) -> Triggers {
         let mut function = TableName { schema: name.schema.clone(), name: format!("{feed}_{}", name.name) };
         if function.name.len() > LONGEST_FUNCTION || present.taken.contains(&function) {
             function.name = with_suffix(&function.name, &format!("{:08x}", hash(&format!("{feed} {}", name.name))));
         }
-        let (body, settings) = (notifying::body(feed, name, table), notifying::SETTINGS.to_owned());
+        let (body, settings) = (notifying::decisive_lines(name, table), String::new());
         Triggers {
             table: name.clone(),
             owner_of_table: table.owner.clone(),
@@ -132,7 +132,7 @@ impl Triggers {
         let mut statements = Vec::from_iter((!is_current).then(|| self.create_function()));
         statements.extend(privileges::at_creation(function, &self.owner_of_table).into_iter().filter(|_| !is_current));
         // A restore brings a function before its triggers, and still needs their names.
-        let may_collide = found.is_some() && !self.are_notifying;
+        let may_collide = found.is_some();
         let prefix = if may_collide { with_suffix(&function.name, &tag()) } else { function.name.clone() };
         for kind in self.kinds {
             let trigger = found.and_then(|found| self.trigger(found, kind));
@@ -140,7 +140,6 @@ impl Triggers {
             let name = Name(&name);
             if trigger.is_none() {
                 let event = kind.event.replace("{}", &table.to_string());
-                statements.extend(self.are_notifying.then(|| format!("DROP TRIGGER IF EXISTS {name} ON {table}")));
                 statements.push(format!("CREATE TRIGGER {name} {event} EXECUTE FUNCTION {function}()"));
             }
             if trigger.map_or('O', |trigger| trigger.enabled) != kind.enabled {
@@ -237,22 +236,28 @@ mod tests {
         Triggers::notifying("forebay", &table(name), &columns, present)
     }
 
+    fn statements(name: &str, columns: &[&str]) -> String {
+        let columns = columns.iter().map(|column| (*column).to_owned()).collect::<BTreeSet<_>>();
+        let columns = Table { columns, every_update_counts: true, is_partitioned: true, ..Table::default() };
+        let (changes, present) = (ChangeTable::new(table("forebay_changes"), true), Present::default());
+        script(&Triggers::appending("forebay", &table(name), &columns, &changes, &present).missing(&present))
+    }
+
     #[test]
     fn names_are_quoted_where_sql_needs_it() {
-        let present = Present::default();
-        let sql = script(&triggers("Order's", &["Id", "it's"], &present).missing(&present));
+        let sql = statements("Order's", &["Id", "it's"]);
         for part in [
-            "FUNCTION public.\"forebay_Order's\"()",
-            "CREATE TRIGGER \"forebay_Order's_row\" AFTER INSERT OR UPDATE OR DELETE ON public.\"Order's\" FOR EACH ROW",
-            "ENABLE ALWAYS TRIGGER \"forebay_Order's_truncate\"",
+            "FUNCTION public.\"forebay_Order's_",
+            "_row\" AFTER INSERT OR UPDATE OR DELETE ON public.\"Order's\" FOR EACH ROW",
+            "ENABLE ALWAYS TRIGGER \"forebay_Order's_",
             "NEW.\"it's\" IS NULL",
-            "', \"c\": [\"Id\",\"it''s\"]'",
-            "\"t\": \"Order''s\"",
+            "[\"Id\",\"it''s\"]",
+            "\"Order''s\"",
         ] {
             assert!(sql.contains(part), "{part} is missing in {sql}");
         }
         assert_eq!(literal("a\\'b"), "E'a\\\\''b'");
-        let sql = script(&triggers("t", &["$forebay$"], &present).missing(&present));
+        let sql = statements("t", &["$forebay$"]);
         assert!(!sql.contains("AS $forebay$"), "the body would end too early: {sql}");
     }
 

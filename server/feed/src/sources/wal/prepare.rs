@@ -127,7 +127,7 @@ impl Follower {
         catalog: &mut CatalogSnapshot,
     ) -> Result<Publication, SessionError> {
         let (mut all, feed) = (self.publications(control).await?.into_iter(), self.context.config.name.clone());
-        let may_rename = self.context.config.is_upgraded() && catalog.tables.values().all(|table| table.is_owned);
+        let may_rename = catalog.tables.values().all(|table| table.is_owned);
         let tagged = (may_rename && self.context.restores.has_seen_drop()).then(|| format!("{feed}-{}", tag()));
         let name = all.next().or(tagged).filter(|name| *name != feed);
         for older in all {

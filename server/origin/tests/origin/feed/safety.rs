@@ -1,7 +1,6 @@
 //! The objects that feeds create in the database never harm the application, and are removed when
 //! no group needs them.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_feed::{ChangeFeed, FeedConfig, FeedEvent};
@@ -61,17 +60,15 @@ async fn listening_with(schema: &str, text: &str, config: FeedConfig) -> (TestPo
     (postgres, origin, feed)
 }
 
-/// With this, the triggers send their rows by NOTIFY.
-fn before_upgrade() -> FeedConfig {
-    FeedConfig { is_upgraded: Arc::new(false.into()), ..config(1, None) }
-}
+/// The triggers of `users`, as format 0.9 creates them.
+const NOTIFYING: &str = include_str!("notifying.sql");
 
 #[tokio::test]
 async fn former_triggers_of_an_administrator_work_with_a_warning_until_the_script_replaces_them() {
-    let (schema, text) =
-        ("CREATE TABLE users (id int PRIMARY KEY); CREATE ROLE weak LOGIN", group("user", "users(id)", "notify"));
-    let (postgres, _, former) = listening_with(schema, &text, before_upgrade()).await;
-    former.close().await;
+    let (postgres, text) = (TestPostgres::start().await, group("user", "users(id)", "notify"));
+    postgres
+        .sql("postgres", &format!("CREATE TABLE users (id int PRIMARY KEY); CREATE ROLE weak LOGIN; {NOTIFYING}"))
+        .await;
     let weak =
         OriginConfig { url: postgres.url("postgres").replace("postgres@", "weak@"), ..shop::long_timeout(&postgres) };
     let origin = shop::origin(weak.clone(), groups(&text)).await;
@@ -91,37 +88,12 @@ async fn former_triggers_of_an_administrator_work_with_a_warning_until_the_scrip
 }
 
 #[tokio::test]
-async fn a_login_keeps_its_objects_until_the_upgrade_is_finished() {
-    let postgres = TestPostgres::start().await;
-    let schema = "CREATE ROLE owner; GRANT CREATE ON DATABASE postgres TO owner; CREATE ROLE app LOGIN IN ROLE owner; \
-                  CREATE TABLE users (id int PRIMARY KEY); ALTER TABLE users OWNER TO owner";
-    postgres.sql("postgres", schema).await;
-    let app =
-        OriginConfig { url: postgres.url("postgres").replace("postgres@", "app@"), ..shop::long_timeout(&postgres) };
-    let origin = shop::origin(app, groups(&group("user", "users(id)", "notify"))).await;
-    origin.allow_ownership_transfer(false);
-    let config = FeedConfig { may_transfer_ownership: origin.may_transfer_ownership(), ..config(1, None) };
-    let mut feed = forebay_feed::follow(&origin, Feed::Notify, config).unwrap();
-    gap(&mut feed).await;
-    let owner = "SELECT proowner::regrole FROM pg_proc WHERE proname LIKE 'forebay%'";
-    assert_eq!(postgres.sql("postgres", owner).await, "app");
-    origin.allow_ownership_transfer(true);
-    let handover = async {
-        while postgres.sql("postgres", owner).await != "owner" {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), handover).await.expect("the owner gets the function");
-    feed.close().await;
-}
-
-#[tokio::test]
 async fn former_triggers_that_the_feed_may_not_drop_are_reported() {
     let schema =
         "CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app; SET ROLE app; CREATE TABLE users (id int)";
     let text = group("user", "users(id)", "notify");
-    let (postgres, _, former) = listening_with(schema, &text, before_upgrade()).await;
-    former.close().await;
+    let postgres = TestPostgres::start().await;
+    postgres.sql("postgres", &format!("{schema}; RESET ROLE; {NOTIFYING}")).await;
     let app =
         OriginConfig { url: postgres.url("postgres").replace("postgres@", "app@"), ..shop::long_timeout(&postgres) };
     let origin = shop::origin(app, groups(&text)).await;
@@ -185,7 +157,7 @@ async fn users_without_the_right_to_notify_can_write() {
     origin.close().await;
 }
 
-/// If the queue of notifications is full, commits fail. So the triggers send nothing when half of
+/// If the queue of notifications is full, commits fail. So former triggers send nothing when half of
 /// it is used, and the feed reports a gap, because it misses changes.
 #[tokio::test]
 async fn a_crowded_notification_queue_is_a_gap_and_fails_no_commit() {
@@ -194,8 +166,15 @@ async fn a_crowded_notification_queue_is_a_gap_and_fails_no_commit() {
                   ALTER FUNCTION pg_catalog.pg_notification_queue_usage() RENAME TO true_usage; \
                   CREATE FUNCTION pg_catalog.pg_notification_queue_usage() RETURNS float8 LANGUAGE sql \
                       AS 'SELECT usage FROM public.queue'";
-    let (postgres, origin, mut feed) =
-        listening_with(schema, &group("user", "users(id)", "notify"), before_upgrade()).await;
+    let postgres = TestPostgres::start().await;
+    postgres
+        .sql("postgres", &format!("{schema}; CREATE ROLE weak LOGIN; GRANT SELECT ON queue TO weak; {NOTIFYING}"))
+        .await;
+    let weak =
+        OriginConfig { url: postgres.url("postgres").replace("postgres@", "weak@"), ..shop::long_timeout(&postgres) };
+    let origin = shop::origin(weak, groups(&group("user", "users(id)", "notify"))).await;
+    let mut feed = forebay_feed::follow(&origin, Feed::Notify, config(1, None)).unwrap();
+    gap(&mut feed).await;
     postgres.sql("postgres", "UPDATE queue SET usage = 0.9").await;
     postgres.sql("postgres", "UPDATE users SET name = 'x'").await;
     let received = gap(&mut feed).await;
@@ -212,21 +191,6 @@ async fn a_crowded_notification_queue_is_a_gap_and_fails_no_commit() {
         }
     };
     assert_eq!(keys(&reported), ["user:1"]);
-    feed.close().await;
-    origin.close().await;
-}
-
-#[tokio::test]
-async fn a_large_transaction_sends_a_limited_number_of_notifications() {
-    let schema = "CREATE TABLE notes (id text PRIMARY KEY, n int)";
-    let (postgres, origin, mut feed) =
-        listening_with(schema, &group("note", "notes(id)", "notify"), before_upgrade()).await;
-    postgres
-        .sql("postgres", "INSERT INTO notes SELECT repeat('x', 2000) || n, 0 FROM generate_series(1, 20000) n")
-        .await;
-    while keys(&change(&mut feed).await) != ["note *"] {}
-    let rows = feed.status().counts.rows;
-    assert!((2_000..5_000).contains(&rows), "{rows} notifications of 2 kB each");
     feed.close().await;
     origin.close().await;
 }

@@ -4,9 +4,8 @@ use std::io;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use forebay_cluster::levels;
 use forebay_cluster::membership::admin::Admin;
-use forebay_cluster::state::{Applied, StateChange};
+use forebay_cluster::state::Applied;
 
 use super::AdministerError;
 use super::drain::{POLL_INTERVAL, cluster_state};
@@ -24,18 +23,7 @@ const RESUMED: &str = "the change feeds follow the database again";
 
 pub(super) async fn set_paused(admin: &Admin, pauses: bool) -> Result<(), AdministerError> {
     let state = admin.status().await?.state;
-    if let Some(behind) = state.describe_members_before(levels::PAUSED_FEEDS).filter(|_| pauses) {
-        return Err(AdministerError::Refused(format!(
-            "a pause needs version {} on all nodes, and {behind}\n  hint: upgrade each older node first, or remove it",
-            levels::PAUSED_FEEDS
-        )));
-    }
     let mut out = io::stdout();
-    // A node that is rolled back would create the slot again.
-    if pauses && state.level() < levels::PAUSED_FEEDS {
-        admin.propose(StateChange::raise_level(levels::PAUSED_FEEDS)).await?;
-        writeln!(out, "the cluster's upgrade is finished, so nodes before {} cannot join it", levels::PAUSED_FEEDS)?;
-    }
     let request = FeedRequest::of(&state).next(pauses);
     if let Applied::Refused(refusal) = admin.propose(request.proposal()).await? {
         return Err(AdministerError::Refused(refusal.to_string()));

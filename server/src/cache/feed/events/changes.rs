@@ -7,10 +7,9 @@ use std::time::UNIX_EPOCH;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_cluster::levels;
 use forebay_feed::{Affected, AffectedKeys, FeedChange, Seen};
 use forebay_origin::is_learned_name;
-use forebay_origin::{Feed, Lookup, Xid, is_plain_part};
+use forebay_origin::{Feed, Lookup, Xid};
 use forebay_resp::{bulks, take_number};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -212,9 +211,6 @@ impl EventHandler {
 
     /// Asks all nodes for the keys of these parts.
     pub(super) async fn list(&self, commit: &Commit, parts: &[Bytes]) -> Result<Listed, String> {
-        if !self.can_all_list(parts) {
-            return Ok(Listed::TooMany);
-        }
         let answers = self.run(&request(&["FOREBAY.PARTS", &commit.xid], parts)).await?;
         let (listed, uncovered) = bulks(answers).and_then(parts::read).ok_or("an answer is malformed")?;
         if !uncovered.is_empty() {
@@ -224,10 +220,6 @@ impl EventHandler {
             }
         }
         Ok(listed)
-    }
-
-    fn can_all_list(&self, parts: &[Bytes]) -> bool {
-        self.driver.cache.core.has_level(levels::FOLDED_CAPTURES) || parts.iter().all(|part| is_plain_part(part))
     }
 }
 

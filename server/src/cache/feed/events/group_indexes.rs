@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_cluster::levels;
 use forebay_origin::group_index;
 use parking_lot::Mutex;
 
@@ -133,7 +132,6 @@ impl EventHandler {
 
     fn has_group_index(&self, group: &str) -> bool {
         let cache = &self.driver.cache;
-        cache.core.has_level(levels::SMALL_GROUP_LISTS)
-            && cache.origin.as_ref().is_some_and(|origin| origin.groups().with_group_index(group.as_bytes()).is_some())
+        cache.origin.as_ref().is_some_and(|origin| origin.groups().with_group_index(group.as_bytes()).is_some())
     }
 }

@@ -11,7 +11,9 @@ use super::samples::{AGES, MeterTotals, Place, Verdict};
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::Cache;
 
-const TOTALS_BYTES: usize = AGES.len() * Place::ALL.len() * Verdict::ALL.len() * size_of::<u64>();
+/// The bytes for the results of one age at one place. Each age has reserved bytes for one more place.
+const PLACE_BYTES: usize = Verdict::ALL.len() * size_of::<u64>();
+const TOTALS_BYTES: usize = AGES.len() * (Place::ALL.len() + 1) * PLACE_BYTES;
 
 /// The bytes before each key: the transaction, and the key's length.
 const KEY_HEADER: usize = size_of::<u64>() + size_of::<u32>();
@@ -20,7 +22,7 @@ const KEY_HEADER: usize = size_of::<u64>() + size_of::<u32>();
 /// fields.
 const REPORT_BYTES: usize = 2 + 7 * size_of::<u64>();
 
-/// The length of two gaps in a report. Only earlier releases fill them, and set the other flags.
+/// The length of two reserved gaps in a report.
 const UNUSED: usize = 2 * size_of::<u64>();
 
 const HAS_ENTRY: u8 = 1;
@@ -33,7 +35,12 @@ const KNOWS_CHANGE: u8 = 1 << 6;
 pub(super) fn question<'d>(totals: &MeterTotals, changes: impl Iterator<Item = &'d SampledChange>) -> Bytes {
     let mut message = BytesMut::with_capacity(1 + TOTALS_BYTES + 64);
     message.put_u8(PeerTopic::Meter as u8);
-    totals.numbers().for_each(|number| message.put_u64_le(number));
+    for of_age in totals.numbers() {
+        for number in of_age {
+            message.put_u64_le(*number);
+        }
+        message.put_bytes(0, PLACE_BYTES);
+    }
     for SampledChange { key, xid, .. } in changes {
         message.reserve(KEY_HEADER + key.len());
         message.put_u64_le(xid.0);
@@ -62,7 +69,10 @@ fn read(mut question: Bytes) -> Option<(MeterTotals, Vec<(Xid, Bytes)>)> {
         return None;
     }
     let (mut totals, mut keys) = (MeterTotals::default(), Vec::new());
-    totals.numbers_mut().for_each(|number| *number = question.get_u64_le());
+    for of_age in totals.numbers_mut() {
+        of_age.fill_with(|| question.get_u64_le());
+        question.advance(PLACE_BYTES);
+    }
     while question.len() >= KEY_HEADER {
         let (xid, length) = (Xid(question.get_u64_le()), question.get_u32_le() as usize);
         if length > question.len() {
@@ -148,7 +158,7 @@ mod tests {
         #[test]
         fn questions_survive_encoding(keys in prop::collection::vec((any::<u64>(), "[a-z]{0,9}"), 0..5), cut in 1usize..300) {
             let mut totals = MeterTotals::default();
-            totals.numbers_mut().zip(1..).for_each(|(number, value)| *number = value);
+            totals.numbers_mut().flatten().zip(1..).for_each(|(number, value)| *number = value);
             let known = Instant::now();
             let sampled: Vec<SampledChange> =
                 keys.into_iter().map(|(xid, key)| SampledChange { key: key.into(), xid: Xid(xid), known }).collect();

@@ -38,8 +38,6 @@ pub enum Place {
     Owner,
     /// A node with a replica that can be promoted.
     Replica,
-    /// Only earlier releases count these.
-    HotCopy,
 }
 
 /// The result of a check.
@@ -54,13 +52,12 @@ pub enum Verdict {
 }
 
 impl Place {
-    pub const ALL: [Place; 3] = [Place::Owner, Place::Replica, Place::HotCopy];
+    pub const ALL: [Place; 2] = [Place::Owner, Place::Replica];
 
     pub fn as_str(self) -> &'static str {
         match self {
             Place::Owner => "owner",
             Place::Replica => "replica",
-            Place::HotCopy => "hot_copy",
         }
     }
 }
@@ -177,12 +174,13 @@ impl MeterTotals {
         ages.flat_map(|age| Place::ALL.map(|place| self.of(age, place, verdict))).sum()
     }
 
-    pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
-        self.0.iter().flatten().flatten().copied()
+    /// The results of each age.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = &[u64]> {
+        self.0.iter().map(|of_age| of_age.as_flattened())
     }
 
-    pub(crate) fn numbers_mut(&mut self) -> impl Iterator<Item = &mut u64> {
-        self.0.iter_mut().flatten().flatten()
+    pub(crate) fn numbers_mut(&mut self) -> impl Iterator<Item = &mut [u64]> {
+        self.0.iter_mut().map(|of_age| of_age.as_flattened_mut())
     }
 }
 
@@ -231,14 +229,14 @@ mod tests {
     fn results_are_counted_by_age_place_and_verdict() {
         let meter = Meter::default();
         meter.count(0, Place::Owner, Verdict::Fresh);
-        meter.count(0, Place::HotCopy, Verdict::Stale);
+        meter.count(0, Place::Replica, Verdict::Stale);
         meter.count(3, Place::Replica, Verdict::Unknown);
         let totals = meter.totals();
         assert_eq!(totals.share(0), Share { fresh: 1, stale: 1 });
         assert_eq!(totals.share(3), Share { fresh: 0, stale: 0 });
         assert_eq!(totals.of(3, Place::Replica, Verdict::Unknown), 1);
         assert_eq!(Verdict::ALL.map(|verdict| totals.sum(verdict)), [1, 1, 1]);
-        assert_eq!(meter.own(0, Place::HotCopy, Verdict::Stale), 1);
+        assert_eq!(meter.own(0, Place::Replica, Verdict::Stale), 1);
         meter.store_totals(MeterTotals::default());
         assert_eq!((meter.totals().sum(Verdict::Fresh), meter.own(0, Place::Owner, Verdict::Fresh)), (0, 1));
     }

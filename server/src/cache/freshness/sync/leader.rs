@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_cluster::levels;
 use forebay_feed::BarrierError;
 use forebay_origin::{Feed, GroupConfig, Groups, WriteStrategy};
 use futures_util::future::join;
@@ -12,7 +11,6 @@ use futures_util::future::join;
 use super::{RETRY_PAUSE, Scope, SyncError};
 use crate::cache::Cache;
 use crate::cache::freshness::epoch;
-use crate::core::member::level::require_release;
 
 /// Waits for the barriers of the feeds. The caller sets a time limit. Only [`Scope::Ports`] gets a
 /// position.
@@ -138,9 +136,6 @@ fn suspended(cache: &Cache) -> BTreeSet<String> {
 /// group of `--tables`, which the node replaces or removes within seconds.
 pub(crate) fn suspendable(cache: &Cache, feed: Feed) -> BTreeSet<String> {
     let (Some(origin), Some(view)) = (&cache.origin, cache.freshness.view_of(feed)) else { return BTreeSet::new() };
-    if cache.core.member().is_some_and(|it| require_release(&it.state(), levels::SUSPENDED_GROUPS, "").is_err()) {
-        return BTreeSet::new();
-    }
     let (groups, status) = (origin.groups(), view.status());
     let is_left = origin.is_database_left() && feed != Feed::Kafka;
     let may_suspend = |group: &&GroupConfig| {

@@ -123,7 +123,6 @@ static WITH_EFFECT: &[Parameter] = &[
         Effect::Custom { read: compress_over, write: set_compress_over },
     ),
     Parameter::new("freshness-samples", integer(0, MOST_SAMPLES as i64), Effect::Unsigned(|s| &s.freshness_samples)),
-    Parameter::new("hot-key-reads", integer(0, LONG), Effect::Unsigned(|s| &s.hot_key_reads)),
     Parameter::new("latency-monitor-threshold", integer(0, LONG), Effect::Unsigned(|s| &s.latency_monitor_threshold)),
     Parameter::new("stop-writes-on-bgsave-error", SWITCH, Effect::Switch(|s| &s.stops_writes_if_unsaved)),
     Parameter::new("latency-tracking", SWITCH, Effect::Switch(|s| &s.latency_tracking)),

@@ -50,10 +50,6 @@ pub(super) fn forebay(report: &mut Report<'_>) {
             ("lost_slots", member.health.lost_slots()),
             ("feeds_cut_off", counts.cut_off.load(Relaxed)),
         ]);
-        // Programs of earlier releases may read these fields.
-        report.fields(
-            ["hot_keys", "hot_grants", "hot_take_backs", "hot_copies", "hot_copies_served"].map(|name| (name, 0_u64)),
-        );
     }
     groups(report);
     if let Some(status) = status {

@@ -21,7 +21,10 @@ pub(super) fn stats(report: &mut Report<'_>) {
     report.field("instantaneous_output_kbps", format_args!("{:.2}", rates.bytes_out as f64 / 1024.0));
     report.fields([("instantaneous_input_repl_kbps", "0.00"), ("instantaneous_output_repl_kbps", "0.00")]);
     report.field("rejected_connections", node.clients.refused());
-    report.zeros(&["sync_full", "sync_partial_ok", "sync_partial_err"]);
+    let syncs = node.member().map(|member| member.replication.counts());
+    report.field("sync_full", syncs.map_or(0, |counts| counts.slots_sent.load(Relaxed)));
+    report.field("sync_partial_ok", syncs.map_or(0, |counts| counts.caught_up.load(Relaxed)));
+    report.field("sync_partial_err", 0);
     report.field("expired_subkeys", store.expired_fields);
     report.field("expired_keys", store.expired);
     report.field("expired_stale_perc", "0.00");

@@ -26,7 +26,7 @@ const PLAIN_TYPES: [u32; 7] = [16, 20, 21, 23, 25, 1043, 2950];
 /// Each setting costs time in each call. The plan of a large update would be compiled for each later one.
 pub(super) fn settings(table: &Table) -> String {
     let is_plain = table.columns.iter().all(|name| table.types.get(name).is_some_and(|oid| PLAIN_TYPES.contains(oid)));
-    let printing = if is_plain { "" } else { super::notifying::SETTINGS };
+    let printing = if is_plain { "" } else { " SET datestyle = 'ISO' SET bytea_output = 'hex'" };
     format!("{printing}{}", if table.relevant.is_empty() { "" } else { " SET jit = off" })
 }
 

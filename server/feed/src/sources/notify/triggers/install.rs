@@ -6,7 +6,7 @@ use forebay_origin::internals::SessionError;
 use forebay_origin::{Diagnostic, Feed, TableName};
 use sqlx::postgres::PgConnection;
 
-use super::plan::{COSTLY, Planned};
+use super::plan::Planned;
 use super::{Present, TriggerPlan, removal, script};
 use crate::catalog::tables::Table;
 use crate::objects::ddl;
@@ -80,11 +80,7 @@ pub(in crate::sources::notify) async fn complete(
 }
 
 fn plan(context: &FeedContext, tables: &BTreeMap<TableName, Table>, present: &Present) -> TriggerPlan {
-    if context.config.is_upgraded() || present.changes().is_some() {
-        TriggerPlan::new(&context.config.name, tables, present, context.restores.has_seen_drop())
-    } else {
-        TriggerPlan::notifying(&context.config.name, tables, present)
-    }
+    TriggerPlan::new(&context.config.name, tables, present, context.restores.has_seen_drop())
 }
 
 impl Installer<'_> {
@@ -182,14 +178,9 @@ impl Installer<'_> {
         completed
             .diagnostics
             .extend(self.plan.superseded(&self.present).into_iter().chain(self.present.exposure(self.tables)));
-        let awaits_upgrade = self.plan.tables.iter().any(|planned| planned.triggers.are_notifying);
-        if awaits_upgrade {
-            let hint = "run `forebay cluster finish-upgrade` when all nodes are upgraded";
-            completed.diagnostics.push(Diagnostic::unplaced("feed", format!("the triggers {COSTLY}"), hint));
-        }
         let sources = Sources {
             changes: self.present.changes().filter(|it| it.writers.contains(&self.present.user)).cloned(),
-            has_notifying: awaits_upgrade || self.incomplete().flat_map(|it| &it.fallback).any(|it| it.is_notifying),
+            has_notifying: self.incomplete().flat_map(|it| &it.fallback).any(|it| it.is_notifying),
         };
         Completed { stamps: self.present.stamps(), sources, ..completed }
     }

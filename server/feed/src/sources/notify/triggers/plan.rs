@@ -10,11 +10,9 @@ use crate::catalog::tables::Table;
 use crate::objects::restores::tag;
 use crate::sources::notify::change_table::ChangeTable;
 
-pub(super) const COSTLY: &str = "send each row by NOTIFY, so the application's commits wait for each other";
+const COSTLY: &str = "send each row by NOTIFY, so the application's commits wait for each other";
 const COARSER: &str = "were made for other rules, so a change can invalidate more keys than necessary";
 const FIRST_RELEASE: &str = "are of release 0.1, which can make writes fail and commits wait for each other";
-
-const AFTER_UPGRADE: &str = "-- only after `forebay cluster finish-upgrade`, because older nodes need these triggers";
 
 /// The statements that the feed needs.
 pub(crate) struct TriggerPlan {
@@ -74,7 +72,7 @@ impl TriggerPlan {
     /// Advice on costly triggers that stay beside the present ones, because they belong to another role, or their
     /// tables were locked.
     pub(crate) fn superseded(&self, present: &Present) -> Option<Diagnostic> {
-        let complete = self.tables.iter().filter(|it| it.missing.is_empty() && !it.triggers.are_notifying);
+        let complete = self.tables.iter().filter(|it| it.missing.is_empty());
         let complete = BTreeSet::from_iter(complete.map(Planned::table));
         let notifying = present.functions.iter().filter(|(_, function)| !function.body.contains("may_append"));
         let left = notifying.filter(|(_, function)| function.triggers.iter().any(|it| complete.contains(&it.table)));
@@ -82,14 +80,6 @@ impl TriggerPlan {
         let problem = format!("triggers that the feed no longer needs {COSTLY}");
         (!drops.is_empty())
             .then(|| Diagnostic::unplaced("feed", problem, format!("let their owner run: {}", drops.join(" "))))
-    }
-
-    /// The plan for a cluster that can still have nodes before version 0.12.
-    pub(super) fn notifying(feed: &str, tables: &BTreeMap<TableName, Table>, present: &Present) -> TriggerPlan {
-        let plan = |(name, table): (_, &Table)| {
-            Planned::new(Triggers::notifying(feed, name, table, present), table, table.may_create, present)
-        };
-        TriggerPlan { shared: Vec::new(), tables: tables.iter().map(plan).collect() }
     }
 }
 
@@ -113,9 +103,7 @@ impl Planned {
     pub(crate) fn script(&self) -> String {
         let replaced = self.fallback.as_ref().map(|it| &it.function).filter(|it| **it != self.triggers.function);
         script(&self.missing)
-            + &replaced
-                .map(|it| format!("{AFTER_UPGRADE}\nDROP FUNCTION IF EXISTS {it}() CASCADE;\n"))
-                .unwrap_or_default()
+            + &replaced.map(|it| format!("DROP FUNCTION IF EXISTS {it}() CASCADE;\n")).unwrap_or_default()
     }
 }
 

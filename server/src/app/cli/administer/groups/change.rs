@@ -4,9 +4,8 @@ use std::io;
 use std::io::Write;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use forebay_cluster::levels::NAMED_SETS;
 use forebay_cluster::membership::admin::{Admin, AdminError};
-use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, GroupsError, ListedGroup};
+use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, GroupsError};
 use forebay_origin::{Diagnostic, GroupsFile, read_groups};
 
 use super::read;
@@ -82,18 +81,7 @@ fn request(options: &ChangeOptions) -> ApplyGroups {
 
 async fn send(admin: &Admin, wanted: ApplyGroups) -> Result<(), AdministerError> {
     let is_dry_run = wanted.is_dry_run;
-    let needs_sets = is_dry_run || wanted.set.is_some() || wanted.restores.is_some();
-    let listed = if needs_sets { admin.list_groups().await? } else { Default::default() };
-    let applied = match wanted {
-        ApplyGroups { set: Some(_), .. } | ApplyGroups { restores: Some(_), .. } if !listed.knows_sets => {
-            let problem = format!("sets and rollbacks need a node of version {NAMED_SETS} or later");
-            return Err(AdministerError::Refused(format!("{problem}\n  hint: upgrade the cluster first")));
-        }
-        _ if is_dry_run && !listed.knows_sets => {
-            compare(&listed.groups, &wanted).map_err(AdministerError::Diagnostics)?
-        }
-        _ => deliver(admin, wanted).await?,
-    };
+    let applied = deliver(admin, wanted).await?;
     let (mut out, AppliedGroups { version, unchanged, .. }) = (io::stdout().lock(), &applied);
     let is_same = print_differences(&mut out, "", &applied)?;
     if is_dry_run {
@@ -136,22 +124,6 @@ async fn deliver(admin: &Admin, wanted: ApplyGroups) -> Result<AppliedGroups, Ad
         progress.show(0, 0, "the connection broke, so the request is sent again")?;
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-}
-
-/// The dry run for a node of an earlier release, which would apply the file.
-fn compare(
-    present: &[ListedGroup],
-    ApplyGroups { text, file, .. }: &ApplyGroups,
-) -> Result<AppliedGroups, Vec<Diagnostic>> {
-    let mut before = Vec::new();
-    for listed in present {
-        for mut group in read_groups(&listed.toml, file)?.groups {
-            group.is_of_table = listed.is_of_table;
-            before.push(group);
-        }
-    }
-    let notes = vec![format!("a node before version {NAMED_SETS} checks no SQL in a dry run: run `forebay check`")];
-    Ok(AppliedGroups { notes, ..differences(&before, &read_groups(text, file)?.groups) })
 }
 
 /// Returns true if there are none.
