@@ -44,8 +44,7 @@ WORKDIR /var/lib/forebay
 # root file system can be read-only.
 VOLUME /var/lib/forebay
 # The node listens on all interfaces of the container. So it starts only with a password (FOREBAY_REQUIREPASS), with TLS
-# (FOREBAY_TLS_…), or with FOREBAY_INSECURE=true. FOREBAY_CLUSTER_SECRET and FOREBAY_REQUIRE_CLUSTER_SECRET=true protect
-# ports 8001 and 7000.
+# (FOREBAY_TLS_…), or with FOREBAY_INSECURE=true. A cluster also needs FOREBAY_CLUSTER_SECRET, for ports 8001 and 7000.
 ENV FOREBAY_BIND=0.0.0.0 \
     FOREBAY_DATA_DIR=/var/lib/forebay \
     FOREBAY_LOG_FORMAT=json

@@ -1,6 +1,6 @@
 # Three nodes that discover each other by the DNS name `forebay`, a Postgres with example data, Prometheus and Grafana:
 #
-#   FOREBAY_PRESET=none FOREBAY_REQUIRE_CLUSTER_SECRET=true docker compose -f deploy/compose.yaml up --build
+#   FOREBAY_PRESET=none docker compose -f deploy/compose.yaml up --build
 #   redis-cli -a forebay GET product:1                         # the first node; port 6378 is the second, 6377 the third
 #   docker compose -f deploy/compose.yaml exec postgres psql -U shop -c 'UPDATE products SET price = 1 WHERE id = 1'
 #   redis-cli -a forebay GET product:1                         # the new price
@@ -27,8 +27,6 @@ x-node: &node
     FOREBAY_REQUIREPASS: ${FOREBAY_REQUIREPASS:-forebay}
     FOREBAY_CLUSTER_SECRET: ${FOREBAY_CLUSTER_SECRET:-only-for-this-machine}
     FOREBAY_OTHER_CLUSTER_SECRET: ${FOREBAY_OTHER_CLUSTER_SECRET:-}
-    # The default is false, so that a running cluster without the secret gets it first.
-    FOREBAY_REQUIRE_CLUSTER_SECRET: ${FOREBAY_REQUIRE_CLUSTER_SECRET:-false}
     # Clients on the host cannot reach the containers' addresses, so a node must not name the other nodes to them.
     FOREBAY_ANNOUNCE_ALONE: "true"
     FOREBAY_SAVE: ${FOREBAY_SAVE:-60s}

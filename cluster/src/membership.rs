@@ -77,7 +77,7 @@ pub use self::proposing::ProposeError;
 pub use self::recovery::{SAVED_GROUPS, Succession, discard_log};
 pub use self::service::{MembershipHandler, Status};
 pub use self::simulated::SimulatedLeader;
-pub use self::summary::{groups_of_log, id_of_log};
+pub use self::summary::{groups_of_log, id_of_log, log_has_other_members};
 pub use self::timing::{NODE_TIMEOUT, Timing};
 pub use self::watching::Watcher;
 

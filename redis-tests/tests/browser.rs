@@ -12,6 +12,7 @@ use forebay_redis_tests::programs::{output, run_script, script_path};
 use forebay_test_postgres::program;
 
 const PASSWORD: &str = "open-sesame";
+const SECRET: &str = "the-secret-of-the-cluster";
 
 #[test]
 fn every_view_works_in_a_browser() {
@@ -26,8 +27,8 @@ fn every_view_works_in_a_browser() {
 }
 
 #[test]
-fn nodes_tell_a_frontend_without_their_password_nothing() {
-    let options = ClusterOptions { nodes: 1, ..ClusterOptions::with(&format!("--requirepass {PASSWORD}")) };
+fn insecure_nodes_tell_a_frontend_without_their_password_nothing() {
+    let options = ClusterOptions { nodes: 1, ..ClusterOptions::with(&format!("--requirepass {PASSWORD} --insecure")) };
     let mut cluster = Cluster::prepare(options);
     cluster.nodes[0].restart();
     cluster.add_frontend(&[0]);
@@ -51,7 +52,7 @@ fn the_cost_of_an_open_console() {
 fn drive(script: &str) -> (Cluster, Database) {
     let read = |name| fs::read_to_string(script_path(name)).expect("a file of the shop");
     let database = Database::start(&read("console/shop.sql"));
-    let options = ClusterOptions::with(&format!("--requirepass {PASSWORD} --maxmemory 1gb"));
+    let options = ClusterOptions::with(&format!("--requirepass {PASSWORD} --cluster-secret {SECRET} --maxmemory 1gb"));
     let mut cluster = Cluster::prepare(options.in_front_of(&database.url(), &read("console/groups.toml")));
     for (node, zone) in cluster.nodes.iter_mut().zip(["eu-west-1a", "eu-west-1b", "eu-west-1c"]) {
         node.add_args(&["--zone", zone]);
@@ -59,7 +60,7 @@ fn drive(script: &str) -> (Cluster, Database) {
     }
     cluster.nodes.iter().for_each(NodeProcess::await_settled);
     cluster.prepare_frontend(&[0]);
-    cluster.frontends[0].add_args(&["--requirepass", PASSWORD]);
+    cluster.frontends[0].add_args(&["--requirepass", PASSWORD, "--cluster-secret", SECRET]);
     cluster.frontends[0].restart();
     let mut args = vec![PASSWORD.to_owned(), program("psql").display().to_string(), database.url()];
     for process in cluster.frontends.iter().chain(&cluster.nodes) {

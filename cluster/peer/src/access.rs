@@ -1,19 +1,20 @@
 //! How processes prove to each other that they belong to the cluster.
 //!
-//! | The node has | A caller without a proof |
+//! | The node has | A caller without a secret or a certificate |
 //! |---|---|
-//! | certificates ([`PeerTls`]), or a secret that it requires | is refused |
-//! | neither, but a password for clients | can use keys, but cannot administer the cluster |
-//! | none of these | can do everything |
+//! | certificates ([`PeerTls`]), or a secret | is refused |
+//! | neither, but `--insecure` | is a peer, and needs the clients' password to administer |
+//! | only a login for clients | is no peer. With a password, it can use the command line's calls |
+//! | none of these | is a peer if it calls from the loopback interface |
 //!
 //! Each connection is checked once, when it opens ([`handshake`]). So requests cost nothing more.
 
 pub(crate) mod handshake;
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwapOption, Guard};
 
@@ -28,9 +29,20 @@ pub struct Access {
     pub secrets: Option<ClusterSecrets>,
     /// The password of the process's clients.
     pub password: Arc<Password>,
+    /// True for a `forebay` command, which can log in with `password` where peers are refused.
+    pub is_command: bool,
+    /// True with `--insecure`: a node without a secret or certificates admits every caller.
+    pub trusts_network: bool,
+    /// True if the settings make clients log in. It decides until `logins` is set.
+    pub demands_login: bool,
+    pub logins: Arc<OnceLock<LoginRules>>,
     /// Counts and logs the refused callers.
     pub failed_logins: Arc<FailedLogins>,
 }
+
+/// Returns `None` if the clients' login does not keep peers out. Otherwise it returns the SHA-256
+/// hashes of the passwords that admit the command line.
+pub type LoginRules = Box<dyn Fn() -> Option<Vec<[u8; 32]>> + Send + Sync>;
 
 /// The secret that all processes of a cluster share.
 #[derive(Clone, PartialEq, Eq)]
@@ -38,7 +50,8 @@ pub struct ClusterSecrets {
     pub secret: String,
     /// A second valid secret, while the secret is being changed.
     pub other: Option<String>,
-    /// True if the other end must prove a secret. While it is false, the other end may have none.
+    /// False while a running cluster gets its first secret. The other end may then have none, and
+    /// is treated as by a process without a secret.
     pub is_required: bool,
 }
 
@@ -54,7 +67,10 @@ pub struct Password {
 
 /// The proof that a caller gave when it connected. Each request of the connection carries it.
 #[derive(Clone, Default)]
-pub struct Credentials(Option<Arc<Unproven>>);
+pub struct Credentials {
+    unproven: Option<Arc<Unproven>>,
+    is_command: bool,
+}
 
 /// A caller that proved neither a secret, nor a certificate, nor this node's password.
 struct Unproven {
@@ -70,6 +86,11 @@ impl Access {
     /// True if callers must prove the secret.
     pub(crate) fn requires_secret(&self) -> bool {
         self.secrets.as_ref().is_some_and(|secrets| secrets.is_required)
+    }
+
+    /// As [`LoginRules`].
+    fn passwords_of_commands(&self) -> Option<Vec<[u8; 32]>> {
+        self.logins.get().map_or_else(|| self.demands_login.then(Vec::new), |rules| rules())
     }
 }
 
@@ -106,7 +127,17 @@ impl Credentials {
     pub(crate) fn by_password(password: &Arc<Password>, proof: Option<PasswordProof>) -> Credentials {
         let never = AtomicU64::new(PROVEN - 1);
         let caller = Unproven { password: Arc::clone(password), proof, compared: never };
-        Credentials((!caller.knows_password()).then(|| Arc::new(caller)))
+        Credentials { unproven: (!caller.knows_password()).then(|| Arc::new(caller)), is_command: false }
+    }
+
+    /// The credentials of a `forebay` command that has logged in with a password.
+    pub(crate) fn of_command() -> Credentials {
+        Credentials { unproven: None, is_command: true }
+    }
+
+    /// False if the caller may only use the calls of the command line.
+    pub fn is_peer(&self) -> bool {
+        !self.is_command
     }
 
     /// The credentials of the connection that a request came by.
@@ -120,13 +151,13 @@ impl Credentials {
 
     /// True if the caller has proved a password, but not this node's.
     pub(crate) fn has_wrong_password(&self) -> bool {
-        self.0.as_ref().is_some_and(|caller| caller.proof.is_some())
+        self.unproven.as_ref().is_some_and(|caller| caller.proof.is_some())
     }
 
     /// True if the caller may flush the cache, apply groups, and drain or remove nodes.
     #[inline]
     pub fn may_administer(&self) -> bool {
-        self.0.as_ref().is_none_or(|caller| caller.knows_password())
+        self.unproven.as_ref().is_none_or(|caller| caller.knows_password())
     }
 }
 

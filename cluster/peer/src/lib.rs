@@ -29,7 +29,7 @@ mod stream;
 pub mod tls;
 mod worker;
 
-pub use access::{Access, ClusterSecrets, Credentials, Password};
+pub use access::{Access, ClusterSecrets, Credentials, LoginRules, Password};
 pub use connection_limit::{Admitted, Busy, ConnectionLimit};
 pub use connector::Connector;
 pub use counts::{CallCounts, Failures, RoundTrips, TIMED_EVERY, Traffic};

@@ -57,6 +57,9 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// The path of the request that opens a replication stream.
 const FEED: &str = "/forebay.peer.v1.Peer/Feed";
+/// The service with the calls of the command line. Only nodes send its greetings.
+const MEMBERSHIP: &str = "/forebay.membership.v1.Membership/";
+const GREETING: &str = "Hello";
 
 /// A port for other nodes, with its services.
 pub struct PeerPort {
@@ -165,7 +168,7 @@ impl PeerPort {
         // acknowledgement.
         stream.set_nodelay().ok()?;
         let deadline = Instant::now() + FIRST_REQUEST;
-        let decision = in_time(&admitted, deadline, handshake::accept(&mut stream, &self.access)).await?.ok()?;
+        let decision = in_time(&admitted, deadline, handshake::accept(&mut stream, address, &self.access)).await?.ok()?;
         match &decision {
             Err(refusal) => self.note_refusal(address, &refusal.to_string()),
             Ok(credentials) if credentials.has_wrong_password() => self.note_wrong_password(address),
@@ -278,8 +281,12 @@ impl Service<Request<Incoming>> for CheckedService {
 
     fn call(&self, mut request: Request<Incoming>) -> Answering {
         let Caller { decision, admitted, known, has_stream, .. } = &*self.caller;
+        let refuse = |why: &SecretRefusal| Either::Right(ready(Ok(Status::permission_denied(why.to_string()).into_http())));
         match decision {
-            Err(refusal) => Either::Right(ready(Ok(Status::permission_denied(refusal.to_string()).into_http()))),
+            Err(refusal) => refuse(refusal),
+            Ok(credentials) if !credentials.is_peer() && !is_for_commands(request.uri().path()) => {
+                refuse(&SecretRefusal::NoPeers)
+            }
             Ok(credentials) => {
                 if !known.is_cancelled() {
                     admitted.release();
@@ -291,6 +298,10 @@ impl Service<Request<Incoming>> for CheckedService {
             }
         }
     }
+}
+
+fn is_for_commands(path: &str) -> bool {
+    path.strip_prefix(MEMBERSHIP).is_some_and(|method| method != GREETING)
 }
 
 /// Runs a step of an unknown connection. `None` if its time is over, or its place is needed.

@@ -64,7 +64,8 @@ impl LocalNode {
         let seeds = self.seeds.addresses().await;
         let mut addresses = self.candidates.lock().addresses();
         addresses.extend(seeds.iter().cloned());
-        addresses.extend(self.book.peers());
+        // A single node with a password would refuse its own call.
+        addresses.extend(self.book.peers().into_iter().filter(|address| *address != self.me.peer_address()));
         let former = self.incarnation();
         let greetings = join_all(addresses.into_iter().map(|address| async move {
             let greeted = self.greet(&address).await;

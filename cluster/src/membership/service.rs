@@ -193,6 +193,8 @@ impl MembershipService for MembershipHandler {
         let mut proposal: Proposal = wire::decode(&self.open(request)?.content)?;
         if is_of_an_operator(&proposal.change) {
             self.check_password(&credentials)?;
+        } else if !credentials.is_peer() && !matches!(proposal.change, StateChange::Record { .. }) {
+            return Err(tonic::Status::permission_denied("only a node with the cluster's secret may propose this"));
         }
         let raft_node = self.node.raft_node()?;
         let timing = &self.node.timing;

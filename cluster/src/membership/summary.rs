@@ -136,6 +136,11 @@ pub fn id_of_log(directory: &Path) -> Option<NodeId> {
     (summary.is_log_lost || directory.join(disk::FILE).exists()).then_some(summary.id)
 }
 
+/// True if the Raft log of this directory belongs to a cluster of several members.
+pub fn log_has_other_members(directory: &Path) -> bool {
+    Summary::read(directory).ok().flatten().is_some_and(|summary| !summary.others.is_empty())
+}
+
 /// The applied groups in the Raft log of this directory, if it has any. `None` without a readable
 /// summary.
 pub fn groups_of_log(directory: &Path) -> Option<Option<GroupsText>> {

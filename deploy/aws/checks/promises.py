@@ -204,7 +204,7 @@ def secrets_are_not_in_the_environment(stack: Stack) -> None:
         container = task["container"]
         for name, value in container["environment"].items():
             is_secret = re.search("PASS|SECRET|TOKEN", name)
-            assert not is_secret or name in (REQUIRE, TOKEN_COMMAND), (family, name)
+            assert not is_secret or name == TOKEN_COMMAND, (family, name)
             assert not re.search(r"://[^/@]*:[^/@]*@|password=", value), (family, name)
 
 
@@ -220,13 +220,7 @@ def all_tasks_have_the_password_and_the_same_cluster_secrets(stack: Stack) -> No
 
 def the_cluster_secret_is_required(stack: Stack) -> None:
     for family, task in stack.tasks.items():
-        assert task["container"]["environment"][REQUIRE] == "true", family
-
-
-def by_default_nodes_without_the_cluster_secret_are_accepted(stack: Stack) -> None:
-    """Otherwise, the first upgraded node of a running stack would refuse all others."""
-    for family, task in stack.tasks.items():
-        assert task["container"]["environment"][REQUIRE] == "false", family
+        assert REQUIRE not in task["container"]["environment"], family
 
 
 def tasks_discover_only_the_nodes_of_their_stack(stack: Stack) -> None:
@@ -483,7 +477,7 @@ OF_VARIANT = {
         only_nodes_and_the_admin_task_have_the_kafka_password,
     ],
     "existing": [
-        by_default_nodes_without_the_cluster_secret_are_accepted,
+        the_cluster_secret_is_required,
         all_tasks_can_read_the_existing_password,
         only_nodes_and_the_admin_task_may_read_msk,
         by_default_clients_reach_only_frontends,

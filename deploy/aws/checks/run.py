@@ -47,7 +47,6 @@ VARIANTS = {
         "NodeCount": "12",
         "Spot": "true",
         "AllowClusterClients": "true",
-        "RequireClusterSecret": "true",
         "ClusterSecrets": "b,a",
         "Passwords": "b,a",
         "RespName": "cache.example.com",
@@ -207,10 +206,6 @@ def check_cloudformation(report: Report) -> dict[str, Stack]:
         template_is_ordered,
     )
     report.check(
-        "cloudformation: the README's command requires the cluster secret",
-        command_requires_the_secret,
-    )
-    report.check(
         "cloudformation: the README's command fits the quota of a new account",
         command_fits_the_quota,
     )
@@ -279,11 +274,6 @@ def check_terraform(
             report.check(
                 f"terraform, {variant}: the plan has no password",
                 plan_has_no_password,
-                plan,
-            )
-            report.check(
-                f"terraform, {variant}: the example requires the cluster secret",
-                plan_requires_the_secret,
                 plan,
             )
             report.check(
@@ -392,10 +382,6 @@ def template_is_ordered() -> None:
 def readme_command() -> str:
     readme = (template.AWS / "README.md").read_text()
     return readme.split("aws cloudformation deploy")[1].split("```")[0]
-
-
-def command_requires_the_secret() -> None:
-    assert "RequireClusterSecret=true" in readme_command().split()
 
 
 def command_stack() -> Stack:
@@ -521,10 +507,6 @@ def plan_has_no_password(plan: dict[str, Any]) -> None:
     for found in holders:
         for key in ("secret_string", "secret_string_wo", "password", "password_wo"):
             assert found["values"].get(key) is None, (found["address"], key)
-
-
-def plan_requires_the_secret(plan: dict[str, Any]) -> None:
-    assert plan["variables"]["require_cluster_secret"]["value"] is True
 
 
 def plan_has_the_choices_of_the_examples(plan: dict[str, Any]) -> None:

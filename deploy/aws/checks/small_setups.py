@@ -66,12 +66,13 @@ def ecs_takes_its_secrets_from_secrets_manager() -> None:
         assert arn.startswith("arn:aws:secretsmanager:"), arn
         # Secrets Manager takes such an ending for the random suffix of a full ARN.
         assert not re.search(r"-\w{6}$", arn), arn
-    names = ecs_environment().keys() - {REQUIRE}
+    names = ecs_environment().keys()
     assert not any(re.search("PASS|SECRET|ORIGIN", name) for name in names), names
 
 
 def ecs_requires_the_cluster_secret() -> None:
-    assert ecs_environment()[REQUIRE] == "true"
+    assert SECRET in {item["name"] for item in ecs_container()["secrets"]}
+    assert REQUIRE not in ecs_environment()
 
 
 def ecs_has_no_privileges_and_writes_only_to_its_data_directory() -> None:
@@ -125,11 +126,8 @@ def compose_publishes_only_on_loopback_and_no_port_between_nodes() -> None:
             assert address == "127.0.0.1" and inner not in ("8001", "7000"), port
 
 
-def compose_requires_the_secret_in_its_commands_but_not_by_default() -> None:
-    """By default, an upgraded node must accept the nodes that have no secret yet."""
-    assert all(compose_default(node, REQUIRE) == "false" for node in compose_nodes())
-    for file in ("compose.yaml", "README.md"):
-        assert f"{REQUIRE}=true docker compose" in (DEPLOY / file).read_text(), file
+def compose_requires_the_secret() -> None:
+    assert REQUIRE not in (DEPLOY / "compose.yaml").read_text()
 
 
 def compose_nodes_have_no_privileges_and_write_only_to_their_data_directory() -> None:
@@ -195,7 +193,7 @@ CHECKS = [
     ecs_clients_can_reach_each_address_that_is_named_to_them,
     compose_has_a_password_and_a_cluster_secret_that_the_user_can_replace,
     compose_publishes_only_on_loopback_and_no_port_between_nodes,
-    compose_requires_the_secret_in_its_commands_but_not_by_default,
+    compose_requires_the_secret,
     compose_nodes_have_no_privileges_and_write_only_to_their_data_directory,
     compose_nodes_describe_themselves_alone,
     compose_builds_its_image_once_and_never_pulls_it,

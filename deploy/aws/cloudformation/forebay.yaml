@@ -154,11 +154,6 @@ Parameters:
     Description: Let the clients' security group reach port 6380 of the nodes. This path has no TLS.
     Default: "false"
     AllowedValues: ["true", "false"]
-  RequireClusterSecret:
-    Type: String
-    Description: Refuse nodes, frontends and commands without the cluster secret. Set it for a new stack. In a running stack, set it only when all tasks send the secret.
-    Default: "false"
-    AllowedValues: ["true", "false"]
   DatabaseDeletionProtection:
     Type: String
     Description: Refuse to delete the new database.
@@ -1653,7 +1648,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -1922,7 +1916,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2159,7 +2152,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2399,7 +2391,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2640,7 +2631,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2881,7 +2871,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -3122,7 +3111,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -3363,7 +3351,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -3604,7 +3591,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -3845,7 +3831,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -4086,7 +4071,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -4327,7 +4311,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -4543,7 +4526,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -4756,7 +4738,6 @@ Resources:
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
             - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
-            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - {Name: FOREBAY_ANNOUNCE_ADDRESS, Value: !If [HasRespName, !Sub "${RespName}:6379", ""]}
             - {Name: FOREBAY_MAXCLIENTS, Value: !Ref FrontendMaxClients}
           Command: [frontend]

@@ -44,12 +44,11 @@ locals {
   }
 
   environment = {
-    AWS_REGION                     = local.region
-    FOREBAY_BIND                   = "0.0.0.0"
-    FOREBAY_DISCOVER               = "cloudmap:${local.namespace}/${aws_service_discovery_service.nodes.name}"
-    FOREBAY_GRACE                  = "${local.grace_seconds}s"
-    FOREBAY_LOG_FORMAT             = "json"
-    FOREBAY_REQUIRE_CLUSTER_SECRET = tostring(var.require_cluster_secret)
+    AWS_REGION         = local.region
+    FOREBAY_BIND       = "0.0.0.0"
+    FOREBAY_DISCOVER   = "cloudmap:${local.namespace}/${aws_service_discovery_service.nodes.name}"
+    FOREBAY_GRACE      = "${local.grace_seconds}s"
+    FOREBAY_LOG_FORMAT = "json"
   }
 
   # Non-blocking, so that an outage of CloudWatch does not stop the process.

@@ -1,5 +1,4 @@
-# The parties, and the connections between them. Until require_cluster_secret is set, these rules
-# are the only protection against reads and writes at ports 8001 and 7000.
+# The parties, and the connections between them.
 #
 # Clients reach port 6379 only through the load balancers, whose targets describe themselves as the only
 # node. Members of the nodes' group reach it directly, for `forebay backup` and `forebay restore`.

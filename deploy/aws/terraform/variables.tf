@@ -262,7 +262,7 @@ variable "settings" {
 
   validation {
     condition     = !anytrue([for name in keys(var.settings) : strcontains(name, "CLUSTER_SECRET")])
-    error_message = "Remove the cluster secret from settings. The stack creates it. Use the variables require_cluster_secret and cluster_secrets."
+    error_message = "Remove the cluster secret from settings. The stack creates it. Use the variable cluster_secrets."
   }
 }
 
@@ -278,14 +278,6 @@ variable "frontend_settings" {
     ])
     error_message = "Use the variable names of docs/settings.md as the keys of frontend_settings, except for secrets, ports, addresses, discovery, the grace and the log format."
   }
-}
-
-# The default is false, so that a running stack without the secret gets it first.
-variable "require_cluster_secret" {
-  description = "Refuse nodes, frontends and commands without the cluster secret. Set it for a new stack. In a running stack, set it only when all tasks send the secret."
-  type        = bool
-  default     = false
-  nullable    = false
 }
 
 variable "cluster_secrets" {

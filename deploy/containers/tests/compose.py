@@ -30,7 +30,7 @@ class Compose:
         # The tests leave the user's own project alone, and ignore deploy/.env.
         project = [f"--project-name=forebay-test-{secrets.token_hex(4)}", "--env-file=/dev/null"]
         self.command = [*program, *project, f"--file={DEPLOY}/compose.yaml", f"--file={image}"]
-        self.environment = os.environ | {"FOREBAY_PRESET": "none", "FOREBAY_REQUIRE_CLUSTER_SECRET": "true"}
+        self.environment = os.environ | {"FOREBAY_PRESET": "none"}
 
     def __call__(self, *arguments: str) -> str:
         return run(*self.command, *arguments, env=self.environment, timeout=3 * TIMEOUT)

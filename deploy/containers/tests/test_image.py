@@ -16,7 +16,6 @@ RESTRICTED += ["--read-only-tmpfs=false"] if ENGINE == "podman" else []
 SETTINGS = {
     "FOREBAY_REQUIREPASS": PASSWORD,
     "FOREBAY_CLUSTER_SECRET": "a-secret-only-for-this-test",
-    "FOREBAY_REQUIRE_CLUSTER_SECRET": "true",
 }
 DOCS = "/usr/local/share/doc/forebay"
 

@@ -167,7 +167,7 @@ impl Process {
 fn config(name: &str, plan: &Plan) -> Config {
     let line = format!(
         "forebay --advertise {name} --data-dir {name} --threads 1 --http-port off --metrics-port off \
-         --maxmemory 0 --maxclients 900 --enable-debug-command yes {}",
+         --maxmemory 0 --maxclients 900 --enable-debug-command yes --insecure {}",
         plan.flags()
     );
     let mut config =

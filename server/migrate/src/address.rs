@@ -82,10 +82,7 @@ fn host_and_port(place: &str) -> Option<(&str, u16)> {
 fn credentials(login: &str, password_file: Option<&Path>) -> Outcome<Vec<Vec<u8>>> {
     let decode = |text| percent_decode_str(text).collect::<Vec<u8>>();
     let (user, password) = match password_file {
-        Some(path) => {
-            let text = std::fs::read_to_string(path).map_err(file_error(path))?;
-            (login.split(':').next().unwrap_or_default(), text.trim_end_matches(['\r', '\n']).into())
-        }
+        Some(path) => (login.split(':').next().unwrap_or_default(), read_password(path)?),
         None => login.split_once(':').map_or_else(|| ("", decode(login)), |(user, password)| (user, decode(password))),
     };
     Ok(match user {
@@ -93,6 +90,11 @@ fn credentials(login: &str, password_file: Option<&Path>) -> Outcome<Vec<Vec<u8>
         "" => vec![password],
         user => vec![decode(user), password],
     })
+}
+
+pub(super) fn read_password(path: &Path) -> Outcome<Vec<u8>> {
+    let refuse = |problem| refused(format!("{} {problem}", path.display()), "the file must contain only the password");
+    forebay_origin::read_password_file(path).map(String::into_bytes).map_err(refuse)
 }
 
 /// Trusts the well-known authorities, those of the system, and those in `ca_file`. For this machine's

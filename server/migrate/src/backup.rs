@@ -56,6 +56,14 @@ impl BackupOptions {
         })
     }
 
+    /// The password in `--password-file`.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or does not have exactly one password.
+    pub fn password(&self) -> Result<Option<Vec<u8>>, crate::MigrateError> {
+        self.password_file.as_deref().map(crate::address::read_password).transpose()
+    }
+
     /// The way to the open port at `address`. The flags take precedence over a node's settings.
     pub fn server(&self, address: &str, settings: LocalNode) -> ServerOptions {
         let scheme = if self.uses_tls || settings.tls.is_some() { "rediss" } else { "redis" };

@@ -54,7 +54,7 @@ pub use config::duration::parse as parse_duration;
 pub use config::kafka::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaPassword, KafkaTls, KafkaToken};
 pub use config::lines::{Lines, Span};
 pub use config::script::{script_of, without_repeated_fixes};
-pub use config::text_file::{TextFileError, read_text_file};
+pub use config::text_file::{TextFileError, read_password_file, read_text_file, secret_lines};
 pub use config::{OriginConfig, ReplicaIdentity};
 pub use connect::{ByteStream, Hop, URL_FILE, Upstream, UpstreamSocket};
 pub use endpoint::ServerId;

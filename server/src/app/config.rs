@@ -129,7 +129,7 @@ pub struct Config {
     /// True if a password or the file's rules make clients log in.
     pub demands_login: bool,
     pub tls: Option<TlsConfig>,
-    /// The network is trusted: listeners beyond loopback need neither a password nor TLS.
+    /// The network is trusted: clients need neither a password nor TLS, and peers need no secret.
     pub insecure: bool,
     pub debug_commands: DebugCommands,
     pub preset: Preset,
@@ -235,6 +235,7 @@ impl Invocation {
         };
         reader.preset = reader.value("preset", preset::parse);
         let config = Config::read(&mut reader, path);
+        access::refuse_member_without_proof(&mut reader, &config);
         let diagnostics = reader.diagnostics;
         if diagnostics.is_empty() {
             return Ok(Invocation { task: command_line.task, config });

@@ -27,7 +27,7 @@
 //! | messages, keyspace events and row changes | the channel, at SUBSCRIBE and after each change |
 //! | `/api/changes` | the same channels, before each event |
 //! | the console and `/ready?full` | each view, by the commands that show the same |
-//! | the peer port | none: the cluster's secret or certificates protect it |
+//! | the peer port | the cluster's secret, a certificate, or an unrestricted user's password |
 //!
 //! Replication, change feeds and preloading are the node's own work, so no rule applies to them.
 
@@ -179,6 +179,13 @@ impl Users {
         all.retain(|own| !hashes.contains(own));
         all.extend(hashes);
         Passwords { any: all.is_empty(), hashes: all, has_requirepass: false }
+    }
+
+    /// The passwords of the users that may do everything.
+    pub fn unrestricted_passwords(&self) -> Vec<PasswordHash> {
+        let directory = self.directory();
+        let users = directory.users.values().filter(|user| user.is_enabled && user.is_unrestricted());
+        users.flat_map(|user| self.passwords_of(user).hashes).collect()
     }
 
     /// The passwords on which an edit at this process builds.

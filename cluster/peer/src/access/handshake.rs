@@ -8,6 +8,9 @@
 //! | 3 | caller | proofs of its secret, its other secret and its password |
 //! | 4 | node | a proof of the secret that matched |
 //!
+//! A command without a secret sends its login in place of the other secret. The login proves the
+//! hash of its password, because a node has only the hashes of its users' passwords.
+//!
 //! A proof is an HMAC-SHA256 of its purpose and all random bytes, or zeros for none. So the secret
 //! never crosses the network, and a recorded proof is of no use on another connection. But a proof
 //! does not name the node that was dialled. So a stranger at a dialled address can relay the
@@ -15,11 +18,12 @@
 //! The caller proves first, so that the node sends no proof to a caller without the secret.
 
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use forebay_platform::net::NetStream;
 use hmac::{Hmac, Mac};
-use sha2::Sha256;
+use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Access, ClusterSecrets, Credentials};
@@ -42,6 +46,7 @@ enum Purpose {
     SecretOfCaller = 1,
     SecretOfNode = 2,
     Password = 3,
+    Login = 4,
 }
 
 /// A caller's proof of its clients' password.
@@ -59,6 +64,21 @@ pub(crate) enum SecretRefusal {
     Missing,
     #[error("the node and the caller have different secrets: check FOREBAY_CLUSTER_SECRET at both")]
     Wrong,
+    #[error(
+        "the node has a password but no cluster secret, so it admits no other node or frontend: give all of them the \
+         same FOREBAY_CLUSTER_SECRET. A command needs the node's password in FOREBAY_REQUIREPASS"
+    )]
+    NoPeers,
+    #[error(
+        "the password is wrong, or its user is restricted: set FOREBAY_REQUIREPASS to the password of a user with \
+         `~* &* +@all`"
+    )]
+    WrongLogin,
+    #[error(
+        "the node has no cluster secret, so it admits only callers on the loopback interface: give all nodes, frontends \
+         and commands the same FOREBAY_CLUSTER_SECRET"
+    )]
+    OtherMachine,
 }
 
 /// The node that was dialled did not prove the secret, and this process requires it.
@@ -88,9 +108,13 @@ pub(crate) async fn connect(address: &str, access: &Access, within: Duration) ->
 async fn prove(stream: &mut NetStream, access: &Access, password: Option<&Vec<u8>>) -> io::Result<bool> {
     let challenge = ask_for_challenge(stream, access).await?;
     let [secret, other] = both(access.secrets.as_ref());
+    let second = match password.filter(|_| access.is_command && secret.is_none()) {
+        Some(password) => challenge.prove(Purpose::Login, Some(&Sha256::digest(password))),
+        None => challenge.prove(Purpose::SecretOfCaller, other),
+    };
     let proofs = [
         challenge.prove(Purpose::SecretOfCaller, secret),
-        challenge.prove(Purpose::SecretOfCaller, other),
+        second,
         challenge.prove(Purpose::Password, password.map(Vec::as_slice)),
     ];
     stream.write_all(proofs.as_flattened()).await?;
@@ -124,9 +148,9 @@ async fn ask_for_challenge(stream: &mut NetStream, access: &Access) -> io::Resul
 ///
 /// # Errors
 /// When the connection ends, or begins like the exchange and goes on differently.
-pub(crate) async fn accept(stream: &mut NetStream, access: &Access) -> io::Result<Result<Credentials, SecretRefusal>> {
+pub(crate) async fn accept(stream: &mut NetStream, caller: IpAddr, access: &Access) -> io::Result<Result<Credentials, SecretRefusal>> {
     if stream.peek().await?.ok_or(io::ErrorKind::UnexpectedEof)? != GREETING[0] {
-        return Ok(without_secret(access, None));
+        return Ok(without_secret(access, caller, None, None));
     }
     if read(stream).await? != *GREETING {
         return Err(io::ErrorKind::InvalidData.into());
@@ -134,23 +158,41 @@ pub(crate) async fn accept(stream: &mut NetStream, access: &Access) -> io::Resul
     let challenge = Challenge([read(stream).await?, rand::random()]);
     stream.write_all(&[&GREETING[..], &challenge.0[1]].concat()).await?;
     let proofs: [Proof; 2] = [read(stream).await?, read(stream).await?];
-    let password = PasswordProof { challenge, proof: read(stream).await? };
+    let password = PasswordProof::unless_empty(challenge, read(stream).await?);
+    let login = PasswordProof::unless_empty(challenge, proofs[1]).filter(|_| proofs[0] == NO_PROOF);
     let is_proven = |key: &&[u8]| proofs.iter().any(|proof| challenge.is(proof, Purpose::SecretOfCaller, key));
     let shared = both(access.secrets.as_ref()).into_iter().flatten().find(is_proven);
     stream.write_all(&challenge.prove(Purpose::SecretOfNode, shared)).await?;
     Ok(match shared {
         Some(_) => Ok(Credentials::default()),
         None if access.secrets.is_some() && proofs[0] != NO_PROOF => Err(SecretRefusal::Wrong),
-        None => without_secret(access, Some(password).filter(|password| password.proof != NO_PROOF)),
+        None => without_secret(access, caller, password, login),
     })
 }
 
-fn without_secret(access: &Access, password: Option<PasswordProof>) -> Result<Credentials, SecretRefusal> {
-    match access.tls {
-        _ if access.requires_secret() => Err(SecretRefusal::Missing),
-        // The TLS handshake follows, and refuses callers without a certificate.
-        Some(_) => Ok(Credentials::default()),
-        None => Ok(Credentials::by_password(&access.password, password)),
+fn without_secret(
+    access: &Access,
+    caller: IpAddr,
+    password: Option<PasswordProof>,
+    login: Option<PasswordProof>,
+) -> Result<Credentials, SecretRefusal> {
+    if access.requires_secret() {
+        return Err(SecretRefusal::Missing);
+    }
+    // The TLS handshake follows, and refuses callers without a certificate.
+    if access.tls.is_some() {
+        return Ok(Credentials::default());
+    }
+    let as_peer = || Credentials::by_password(&access.password, password);
+    if access.trusts_network {
+        return Ok(as_peer());
+    }
+    match (access.passwords_of_commands(), login) {
+        (Some(hashes), Some(login)) if hashes.iter().any(|hash| login.is_login(hash)) => Ok(Credentials::of_command()),
+        (Some(_), Some(_)) => Err(SecretRefusal::WrongLogin),
+        (Some(_), None) => Err(SecretRefusal::NoPeers),
+        (None, _) if caller.to_canonical().is_loopback() => Ok(as_peer()),
+        (None, _) => Err(SecretRefusal::OtherMachine),
     }
 }
 
@@ -182,6 +224,14 @@ impl Challenge {
 }
 
 impl PasswordProof {
+    fn unless_empty(challenge: Challenge, proof: Proof) -> Option<PasswordProof> {
+        (proof != NO_PROOF).then_some(PasswordProof { challenge, proof })
+    }
+
+    fn is_login(&self, hash: &[u8; 32]) -> bool {
+        self.challenge.is(&self.proof, Purpose::Login, hash)
+    }
+
     pub(crate) fn is_of(&self, password: &[u8]) -> bool {
         self.challenge.is(&self.proof, Purpose::Password, password)
     }

@@ -4,9 +4,6 @@ image           = "111122223333.dkr.ecr.eu-west-1.amazonaws.com/forebay:0.4.0"
 certificate_arn = "arn:aws:acm:eu-west-1:111122223333:certificate/11111111-2222-3333-4444-555555555555"
 zones           = ["eu-west-1a", "eu-west-1b", "eu-west-1c"]
 
-# For a new stack. A running stack needs the two steps of "The cluster secret" in ../../README.md.
-require_cluster_secret = true
-
 # single-server suits an application for one Redis server. With none, each node owns a share of the keys.
 preset = "single-server"
 

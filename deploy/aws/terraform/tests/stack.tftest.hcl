@@ -35,16 +35,15 @@ run "full" {
   state_key = "full"
 
   variables {
-    node_count             = 12
-    spot                   = true
-    allow_cluster_clients  = true
-    require_cluster_secret = true
-    cluster_secrets        = "b,a"
-    passwords              = "b,a"
-    resp_name              = "cache.example.com"
-    node_start_seconds     = 1800
-    balancer_targets       = "both"
-    database_login         = "iam"
+    node_count            = 12
+    spot                  = true
+    allow_cluster_clients = true
+    cluster_secrets       = "b,a"
+    passwords             = "b,a"
+    resp_name             = "cache.example.com"
+    node_start_seconds    = 1800
+    balancer_targets      = "both"
+    database_login        = "iam"
     kafka = {
       brokers     = "b-1.shop:9096,b-2.shop:9096"
       topics      = ["shop.products", "shop.prices"]

@@ -6,7 +6,6 @@
 - { name: FOREBAY_ADVERTISE, value: "$(POD).{{ include "forebay.nodes" . }}" }
 - { name: FOREBAY_BIND, value: "0.0.0.0" }
 - { name: FOREBAY_DATA_DIR, value: /var/lib/forebay/data }
-- { name: FOREBAY_REQUIRE_CLUSTER_SECRET, value: "true" }
 - name: FOREBAY_REQUIREPASS
   valueFrom: { secretKeyRef: { name: {{ $secret }}, key: password } }
 - name: FOREBAY_CLUSTER_SECRET

@@ -79,7 +79,8 @@ impl Matrix {
         if !any_is_selected(&["tls", "frontend"]) {
             return;
         }
-        let mut cluster = Cluster::prepare(ClusterOptions::with("--requirepass of-the-nodes"));
+        const SECRET: &str = "--cluster-secret=the-secret-of-the-cluster";
+        let mut cluster = Cluster::prepare(ClusterOptions::with(&format!("--requirepass of-the-nodes {SECRET}")));
         for node in &mut cluster.nodes {
             let [certificate, key] = authority.sign(&[&node.host().to_string()]);
             node.add_args(&[Path::new("--tls-cert"), &certificate, Path::new("--tls-key"), &key]);
@@ -88,10 +89,10 @@ impl Matrix {
         // The harness speaks no TLS, so it asks the peer ports.
         let is_settled = |status: String| status.contains("all slots are in place");
         let settles =
-            eventually(SETTLING, || (0..3).all(|node| cluster.command(node, &["status"]).is_ok_and(is_settled)));
-        assert!(settles, "the cluster does not settle: {:?}", cluster.command(0, &["status"]));
+            eventually(SETTLING, || (0..3).all(|node| cluster.command(node, &["status", SECRET]).is_ok_and(is_settled)));
+        assert!(settles, "the cluster does not settle: {:?}", cluster.command(0, &["status", SECRET]));
         let frontend = cluster.prepare_frontend(&[0]);
-        cluster.frontends[frontend].add_args(&["--requirepass", "of-the-frontend"]);
+        cluster.frontends[frontend].add_args(&["--requirepass", "of-the-frontend", SECRET]);
         cluster.frontends[frontend].restart();
 
         let secure = |kind| urls("rediss://:of-the-nodes@", seeds(&cluster, kind));

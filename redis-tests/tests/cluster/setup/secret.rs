@@ -15,8 +15,10 @@ const NEW_SECRET: &str = "the-new-secret-of-the-cluster";
 #[test]
 fn only_processes_with_the_secret_take_part() {
     let mut cluster = two_nodes(&format!("--cluster-secret {SECRET}"));
+    let refused = cluster.command(0, &["status"]).expect_err("the command has no secret");
+    assert!(refused.contains("requires the cluster's secret"), "{refused}");
     let frontend = cluster.prepare_frontend(&[0]);
-    set_secrets(&mut cluster.frontends[frontend], [SECRET, "", "true"]);
+    set_secrets(&mut cluster.frontends[frontend], [SECRET, "", ""]);
     cluster.frontends[frontend].start();
     cluster.frontends[frontend].assert_serves();
     cluster.assert_serves();
@@ -128,7 +130,7 @@ mod faults {
     #[ignore = "long: run it by make test-long"]
     fn the_secret_is_switched_on_and_changed_under_load() {
         let mut cluster = Cluster::start(ClusterOptions::default());
-        let steps = [[SECRET, "", ""], [SECRET, "", "true"], [NEW_SECRET, SECRET, "true"], [NEW_SECRET, "", "true"]];
+        let steps = [[SECRET, "", "false"], [SECRET, "", ""], [NEW_SECRET, SECRET, ""], [NEW_SECRET, "", ""]];
         restart_under_load(&mut cluster, &steps);
         let refused = cluster.command(0, &["status", "--cluster-secret", SECRET]).expect_err("the secret is outdated");
         assert!(refused.contains("different secrets"), "{refused}");

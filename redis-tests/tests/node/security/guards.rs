@@ -90,8 +90,8 @@ fn failed_logins_are_counted_each_time_and_logged_once() {
     let metrics = http::request(loopback(node.ports().metrics), "GET", "/metrics", "").expect("metrics").body;
     assert!(metrics.contains("forebay_failed_logins_total{listener=\"http\"} 20\n"), "{metrics}");
     let log = node.process().output();
-    assert_eq!((log.matches("a login failed").count(), log.matches("rejected a connection").count()), (2, 1), "{log}");
-    assert!(log.contains("it has another password") && !log.contains("guessed"), "{log}");
+    assert_eq!((log.matches("a login failed").count(), log.matches("rejected a connection").count()), (2, 2), "{log}");
+    assert!(log.contains("requires the cluster's secret") && !log.contains("guessed"), "{log}");
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn a_node_with_only_a_server_certificate_starts_and_names_its_risks() {
     });
     let log = node.output();
     assert!(log.contains("a server certificate encrypts, but keeps no client out"), "{log}");
-    assert!(log.contains("run SQL as its database role") && !node.has_ended(), "{log}");
+    assert!(!node.has_ended(), "{log}");
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn with_a_password_the_table_is_true() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn with_the_secret_the_table_is_true() {
-    let secret = ["--cluster-secret", "the-secret-of-the-cluster", "--require-cluster-secret"];
+    let secret = ["--cluster-secret", "the-secret-of-the-cluster"];
     Stranger::at_node_with(&[&PASSWORD[..], &secret].concat()).try_column("secret");
 }
 
@@ -55,6 +55,42 @@ fn with_certificates_the_table_is_true() {
     let of_clients: Vec<String> = of_nodes.iter().map(|argument| argument.replace("--peer-tls", "--tls")).collect();
     let all = of_nodes.iter().chain(&of_clients).map(String::as_str).chain(["--peer-tls-name", "forebay.test"]);
     Stranger::at_node_with(&all.collect::<Vec<_>>()).try_column("certificates");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
+fn a_password_admits_commands_but_no_frontend_and_no_node() {
+    let mut cluster = Cluster::start(ClusterOptions { nodes: 1, ..ClusterOptions::default() });
+    let mut client = cluster.nodes[0].connect();
+    client.run_all(["CONFIG SET requirepass the-password", "ACL SETUSER app on >other ~* +get"].map(str::to_owned));
+    for command in [&["cluster", "status"][..], &["cluster", "rebalance"], &["cluster", "finish-upgrade"]] {
+        cluster.forebay(0, &[command, &PASSWORD].concat()).expect("the password is right");
+        let refused = cluster.forebay(0, &[command, &["--requirepass", "other"]].concat());
+        assert!(refused.as_ref().is_err_and(|why| why.contains("its user is restricted")), "{refused:?}");
+    }
+    let frontend = cluster.prepare_frontend(&[0]);
+    cluster.frontends[frontend].add_args(&PASSWORD);
+    cluster.frontends[frontend].start();
+    cluster.frontends[frontend].await_words(&["admits no other node or frontend"]);
+    let node = cluster.prepare_node();
+    cluster.nodes[node].start();
+    cluster.nodes[node].await_words(&["admits no other node or frontend"]);
+    assert!(!cluster.nodes[node].is_ready() && !cluster.frontends[frontend].is_ready());
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
+fn check_refuses_a_password_without_a_secret_for_a_member_of_a_cluster() {
+    let mut cluster = Cluster::start(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
+    let data = cluster.nodes[0].data().display().to_string();
+    let peer = socket(cluster.nodes[0].host(), PORTS.peer).to_string();
+    for member in [["--join", &peer], ["--data-dir", &data]] {
+        let mut is_refused = || {
+            let checked = cluster.run(&[&["check"][..], &member, &PASSWORD].concat());
+            checked.is_err_and(|why| why.contains("admits no other node without it"))
+        };
+        assert!(eventually(TIMEOUT, &mut is_refused), "{member:?}");
+    }
 }
 
 /// A stranger with a frontend of its own, and the node that it tries.
@@ -80,7 +116,7 @@ impl Stranger {
         cluster.prepare_frontend(&[0]);
         cluster.frontends[0].start();
         let (frontend, is_refused) = (&cluster.frontends[0], |log: String| log.contains("no node sends the state"));
-        let is_guarded = args.contains(&"--require-cluster-secret") || args.contains(&"--peer-tls-ca");
+        let is_guarded = args.contains(&PASSWORD[0]) || args.contains(&"--peer-tls-ca");
         let has_tried = || frontend.is_ready() || is_guarded && is_refused(frontend.output());
         assert!(eventually(TIMEOUT, has_tried), "the frontend is neither accepted nor refused");
         Self { cluster, has_tls: args.contains(&"--tls-cert"), directory }

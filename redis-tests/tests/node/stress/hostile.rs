@@ -52,8 +52,7 @@ const MISTAKES: &[(&str, &str)] = &[
     ("APPEND hash x", "WRONGTYPE Operation against a key holding the wrong kind of value"),
 ];
 
-/// The password protects only the client ports. If other hosts can reach the ports between nodes,
-/// one warning says that these ports need no password. `--insecure` shortens the warning.
+/// Only `--insecure` opens the ports between nodes to other hosts.
 #[test]
 fn a_warning_names_node_ports_that_are_open_to_other_hosts() {
     let start = |args: &str| {
@@ -62,13 +61,12 @@ fn a_warning_names_node_ports_that_are_open_to_other_hosts() {
         let mut server = Forebay::start(options).unwrap_or_else(|error| panic!("{error}"));
         let has_started = || server.process().output().contains("accepting connections");
         assert!(eventually(TIMEOUT, has_started), "the node does not log its start");
-        (server.process().output(), server.ports())
+        server.process().output()
     };
-    let (output, ports) = start("--requirepass secret");
-    let words = format!("at port {} (nodes) or {} (Raft) can read and write every key", ports.peer, ports.raft);
-    assert_eq!(output.matches(&words).count(), 1, "{output}");
-    let (output, _) = start("--requirepass secret --insecure");
-    assert!(!output.contains("can read and write every key") && output.contains("demand no proof"), "{output}");
+    for (args, warnings) in [("--requirepass secret", 0), ("--requirepass secret --insecure", 1)] {
+        let output = start(args);
+        assert_eq!(output.matches("demand no proof").count(), warnings, "{output}");
+    }
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn the_status_passes_silent_connections_at_the_ports_for_nodes() {
     let authority = Authority::generate();
     let mut certificates = authority.arguments(&["forebay.test"]);
     certificates.extend(["--peer-tls-name", "forebay.test"].map(str::to_owned));
-    let secret = ["--cluster-secret", "the-secret-of-the-cluster", "--require-cluster-secret"].map(str::to_owned);
+    let secret = ["--cluster-secret", "the-secret-of-the-cluster"].map(str::to_owned);
     // A byte that begins a TLS handshake, and the beginning of a proof of the secret.
     for (args, beginning) in [(certificates, "\x16"), (secret.to_vec(), "forebay"), (Vec::new(), "")] {
         let mut cluster = Cluster::prepare(ClusterOptions { nodes: 1, args: args.clone(), ..Default::default() });

@@ -38,6 +38,29 @@ pub fn read_text_file(path: &Path) -> Result<String, TextFileError> {
     Ok(decode(std::fs::read(path)?, &path.display().to_string())?)
 }
 
+/// The values in the text of a secret's file: its lines without the white space around them, which
+/// editors and shells add unseen. Lines end with LF, CR LF or CR.
+pub fn secret_lines(text: &str) -> impl Iterator<Item = &str> {
+    text.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty())
+}
+
+/// Reads a file with one password.
+///
+/// # Errors
+/// When the file cannot be read, or has no or several values. The text follows the file's name in a
+/// sentence, and never quotes the file.
+pub fn read_password_file(path: &Path) -> Result<String, String> {
+    let text = read_text_file(path).map_err(|error| match error {
+        TextFileError::Io(error) => format!("cannot be read: {error}"),
+        TextFileError::Encoding(_) => "is not text in UTF-8".to_owned(),
+    })?;
+    match secret_lines(&text).collect::<Vec<_>>()[..] {
+        [] => Err("is empty".to_owned()),
+        [password] => Ok(password.to_owned()),
+        _ => Err("has several lines".to_owned()),
+    }
+}
+
 /// `file` is the name of the file in errors.
 fn decode(mut bytes: Vec<u8>, file: &str) -> Result<String, Diagnostic> {
     if UTF_16_MARKS.iter().any(|mark| bytes.starts_with(mark)) {

@@ -87,7 +87,7 @@ pub async fn administer(action: &ClusterAction, config: &Config) -> Result<(), A
 }
 
 fn connect(config: &Config) -> Result<Admin, AdministerError> {
-    Ok(Admin::new(&config.node, &config.access()?)?)
+    Ok(Admin::new(&config.node, &config.access_of_command()?)?)
 }
 
 fn print_result(applied: &Applied) -> Result<(), AdministerError> {

@@ -43,7 +43,11 @@ struct SavedCluster {
 /// Returns false if the report has a problem, such as a key that was not copied.
 pub(crate) fn run(options: &BackupOptions, config: &Config, runtime: &Runtime) -> Outcome<bool> {
     let _context = runtime.enter();
-    let admin = Admin::new(&config.node, &config.access()?)?;
+    let access = config.access_of_command()?;
+    if let Some(password) = options.password()? {
+        access.password.set(Some(password));
+    }
+    let admin = Admin::new(&config.node, &access)?;
     let status = runtime.block_on(admin.status())?;
     let server = options.server(&open_port(&status, &config.node)?, migrate::client_settings(config));
     let result = if options.restores {

@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
+use forebay_cluster::membership::log_has_other_members;
 use forebay_cluster::peer::ClusterSecrets;
 use forebay_cluster::{Access, PeerTls, PeerTlsError, PeerTlsFiles};
 use forebay_origin::Diagnostic;
 
 use super::reader::{BadValue, SettingsReader};
-use super::{Config, TlsConfig, parse};
+use super::{Config, Task, TlsConfig, parse};
 use crate::command::acl::file;
 use crate::command::acl::rules::RuleContext;
 use crate::redis::users::user::DEFAULT;
@@ -84,12 +85,34 @@ pub(super) fn read_secrets(reader: &mut SettingsReader<'_>) -> Option<ClusterSec
     let is_missing = first.is_none() && reader.diagnostics.len() == diagnostics;
     let other = reader.optional("other-cluster-secret", secret);
     let is_required = reader.value("require-cluster-secret", parse::switch);
-    for (name, is_given) in [("other-cluster-secret", other.is_some()), ("require-cluster-secret", is_required)] {
+    let is_demanded = reader.optional("require-cluster-secret", parse::switch) == Some(true);
+    for (name, is_given) in [("other-cluster-secret", other.is_some()), ("require-cluster-secret", is_demanded)] {
         if is_given && is_missing {
             reader.refuse(name, BadValue::new("the cluster's secret is not set", "set FOREBAY_CLUSTER_SECRET, too"));
         }
     }
     Some(ClusterSecrets { secret: first?, other, is_required })
+}
+
+/// Refuses a member of a cluster that would not admit the other members.
+pub(super) fn refuse_member_without_proof(reader: &mut SettingsReader<'_>, config: &Config) {
+    let is_node = matches!(reader.command_line.task, Task::Node | Task::Check);
+    let Some(member) = config.role.member().filter(|_| is_node) else { return };
+    if config.cluster_secrets.is_some() || config.peer_tls.is_some() || config.insecure {
+        return;
+    }
+    let problem = if config.demands_login {
+        "it is missing, and a node with a password admits no other node without it"
+    } else if config.demands_tls() && !config.listeners.bind.is_loopback() {
+        "it is missing, and a node admits no node of another machine without it"
+    } else {
+        return;
+    };
+    if member.has_seeds() || config.identity.data_dir.as_deref().is_some_and(log_has_other_members) {
+        let hint = "give all nodes and frontends the same FOREBAY_CLUSTER_SECRET, such as the output of \
+                    `openssl rand -hex 32`; a running cluster needs the steps in docs/security.md";
+        reader.refuse("cluster-secret", BadValue::new(problem, hint));
+    }
 }
 
 /// Errors never quote the secret.
@@ -109,10 +132,24 @@ impl Config {
     /// When the files of `--peer-tls-…` cannot be used.
     pub fn access(&self) -> Result<Access, PeerTlsError> {
         let tls = self.peer_tls.as_ref().map(PeerTls::read).transpose()?;
-        let access = Access { tls, secrets: self.cluster_secrets.clone(), ..Access::default() };
+        let access = Access {
+            tls,
+            secrets: self.cluster_secrets.clone(),
+            trusts_network: self.insecure,
+            demands_login: self.demands_login,
+            ..Access::default()
+        };
         access.password.set(self.requirepass.clone().map(String::into_bytes));
         access.password.set_other(self.other_requirepass.clone().map(String::into_bytes));
         Ok(access)
+    }
+
+    /// As [`Self::access`], for the command line.
+    ///
+    /// # Errors
+    /// As [`Self::access`].
+    pub fn access_of_command(&self) -> Result<Access, PeerTlsError> {
+        Ok(Access { is_command: true, ..self.access()? })
     }
 
     /// True if only the password keeps clients on other machines out.
@@ -134,10 +171,9 @@ impl Config {
 
     fn risk_of_one_ack(&self) -> Option<Diagnostic> {
         let member = self.role.member().filter(|member| member.min_acks == 1 && member.copies > 1)?;
-        let has_peers = !member.join.is_empty() || member.discover.is_some();
         let syncs_always = self.appendonly && self.parameters.iter().any(|it| it.is("appendfsync", "always"));
         let problem = "a failover can still lose an acknowledged write, because only the owner's disk must have it";
-        (has_peers && syncs_always).then(|| Diagnostic::unplaced("--appendfsync", problem, "set --min-acks 2"))
+        (member.has_seeds() && syncs_always).then(|| Diagnostic::unplaced("--appendfsync", problem, "set --min-acks 2"))
     }
 
     fn risk_of_no_log(&self) -> Option<Diagnostic> {
@@ -164,31 +200,14 @@ impl Config {
         is_open.then(|| Diagnostic::unplaced("--bind", problem, hint))
     }
 
-    /// A single node on the loopback interface without a password gets no warning, because its
-    /// ports for clients are open to the same processes.
     fn risk_of_peer_ports(&self) -> Option<Diagnostic> {
-        let member = self.role.member().filter(|_| self.peer_tls.is_none())?;
-        let is_local = self.listeners.bind.is_loopback();
-        let is_alone = member.join.is_empty() && member.discover.is_none();
+        self.role.member().filter(|_| self.insecure && self.peer_tls.is_none())?;
         let hint = match &self.cluster_secrets {
             Some(secrets) if secrets.is_required => return None,
-            Some(_) => "set --require-cluster-secret as soon as all nodes and frontends have the secret",
-            None if is_local && is_alone && !self.demands_login => return None,
-            None => {
-                "set FOREBAY_CLUSTER_SECRET and then --require-cluster-secret, or --peer-tls-cert, --peer-tls-key and \
-                 --peer-tls-ca; a single node can have --peer-port off"
-            }
+            Some(_) => "remove --require-cluster-secret=false as soon as all nodes and frontends have the secret",
+            None => "set FOREBAY_CLUSTER_SECRET; a single node can have --peer-port off",
         };
-        let stranger = if is_local { "any process of this machine" } else { "any machine" };
-        let (bind, peer, raft) = (self.listeners.bind.main(), member.peer_port, member.raft_port);
-        let problem = if self.insecure {
-            "the ports for nodes demand no proof, so only the network that --insecure trusts protects them".to_owned()
-        } else {
-            format!(
-                "{stranger} that can connect to {bind} at port {peer} (nodes) or {raft} (Raft) can read and write every key \
-                 without a password, take over the cluster, and run SQL as its database role"
-            )
-        };
+        let problem = "the ports for nodes demand no proof, so only the network that --insecure trusts protects them";
         Some(Diagnostic::unplaced("--cluster-secret", problem, hint))
     }
 }

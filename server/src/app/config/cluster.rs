@@ -113,6 +113,11 @@ impl FrontendConfig {
 }
 
 impl ClusterConfig {
+    /// True if `--join` or `--discover` names other nodes.
+    pub fn has_seeds(&self) -> bool {
+        !self.join.is_empty() || self.discover.is_some()
+    }
+
     fn read(reader: &mut SettingsReader<'_>) -> Option<ClusterConfig> {
         let peer_port = reader.port_or_off("peer-port");
         let mut config = ClusterConfig {
@@ -140,7 +145,7 @@ impl ClusterConfig {
                 format!("a write needs acknowledgements from {min_acks} replicas, but an entry has only {copies}");
             reader.refuse("min-acks", BadValue::new(problem, "write a number up to that of --copies"));
         }
-        let has_seeds = !config.join.is_empty() || config.discover.is_some();
+        let has_seeds = config.has_seeds();
         if config.bootstrap_expect > 1 && !has_seeds {
             let hint = "give --join HOST:PEER_PORT for at least one of the others, or --discover";
             reader.refuse("bootstrap-expect", BadValue::new("the node needs the address of another one", hint));

@@ -672,7 +672,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(Topic::Access, "aclfile", "FILE", "", "A file with users, one `user NAME RULE…` a line; the cluster takes them when the file is new to it, and at ACL LOAD"),
     Setting::new(Topic::Access, "cluster-secret", "SECRET", "", "The secret by which nodes, frontends and commands prove that they belong to the cluster; at least 16 characters").secret().for_all(),
     Setting::new(Topic::Access, "cluster-secret-file", "FILE", "", "A file with the value of --cluster-secret").for_all(),
-    Setting::new(Topic::Access, "require-cluster-secret", "", "false", "Refuse processes without the secret; in a running cluster, set it after all nodes and frontends have the secret").for_all(),
+    Setting::new(Topic::Access, "require-cluster-secret", "", "true", "Refuse processes without the secret, if one is set; switch it off only while a running cluster gets its first secret").for_all(),
     Setting::new(Topic::Access, "other-cluster-secret", "SECRET", "", "A second valid secret, while the cluster's secret is being changed").secret().for_all(),
     Setting::new(Topic::Access, "other-cluster-secret-file", "FILE", "", "A file with the value of --other-cluster-secret").for_all(),
     Setting::new(
@@ -696,7 +696,7 @@ static SETTINGS: &[Setting] = &[
         "insecure",
         "",
         "false",
-        "Let other machines connect without a password or TLS, because the network is trusted",
+        "Trust the network: clients of other machines need no password or TLS, and without --cluster-secret, any process may act as a node",
     ),
     Setting::new(Topic::Access, "disable-commands", "NAMES", "", "Commands that clients may not call, such as flushall,keys,config|set; `elasticache` stands for those that Amazon ElastiCache restricts").repeating(),
     Setting::new(Topic::Access, "http-host", "NAME", "", "A host name under which the HTTP API and the console answer; other names are refused, except localhost").repeating(),

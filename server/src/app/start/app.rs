@@ -129,6 +129,7 @@ impl App {
                 parameter.apply(&node);
             }
             let file_users = super::users::read_file(&node)?;
+            super::users::guard_peer_ports(&node, config, &access);
             if let Some(survivor) = survivor.take() {
                 survivor.hand_over(&node);
             }

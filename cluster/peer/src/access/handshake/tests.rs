@@ -1,8 +1,11 @@
+use std::net::Ipv4Addr;
+
 use tokio::net::TcpListener;
 
 use super::*;
 
 const DEADLINE: Duration = Duration::from_secs(20);
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// `words` has the secrets, `!` if they are required, and a password behind `=`.
 fn access(words: &str) -> Access {
@@ -22,12 +25,17 @@ async fn port() -> (TcpListener, String) {
 
 /// Returns the node's decision, and true if the caller goes on with the connection.
 async fn exchange(caller: &Access, node: &Access) -> (Result<Credentials, SecretRefusal>, bool) {
+    exchange_from(LOOPBACK, caller, node).await
+}
+
+/// The node takes `source` for the caller's address.
+async fn exchange_from(source: IpAddr, caller: &Access, node: &Access) -> (Result<Credentials, SecretRefusal>, bool) {
     let (listener, address) = port().await;
     let calling = async {
         let mut stream = connect(&address, caller, DEADLINE).await?;
         stream.write_all(b"PRI").await.map(|()| stream)
     };
-    let accepting = async { accept(&mut NetStream::Tcp(listener.accept().await?.0), node).await };
+    let accepting = async { accept(&mut NetStream::Tcp(listener.accept().await?.0), source, node).await };
     let (called, accepted) = tokio::join!(calling, accepting);
     (accepted.expect("the exchange is complete"), called.is_ok())
 }
@@ -65,6 +73,35 @@ async fn the_node_and_the_caller_decide_by_their_secrets_and_passwords() {
 }
 
 #[tokio::test]
+async fn a_node_without_a_secret_decides_by_its_login_and_the_callers_address() {
+    use SecretRefusal::{NoPeers, OtherMachine, WrongLogin};
+    let [far, mapped]: [IpAddr; 2] = ["192.0.2.1", "::ffff:127.0.0.1"].map(|text| text.parse().expect("an address"));
+    let command = |words| Access { is_command: true, ..access(words) };
+    let (open, guarded) = (access(""), access("=p"));
+    guarded.logins.get_or_init(|| Box::new(|| Some(vec![Sha256::digest("p").into()])));
+    let starting = Access { demands_login: true, ..access("=p") };
+    let insecure = Access { trusts_network: true, ..guarded.clone() };
+    // The last column is true if the caller becomes a peer.
+    for (row, (source, caller, node, decision)) in [
+        (mapped, access(""), &open, Ok(true)),
+        (far, access(""), &open, Err(OtherMachine)),
+        (far, command("=p"), &open, Err(OtherMachine)),
+        (LOOPBACK, access(""), &guarded, Err(NoPeers)),
+        (LOOPBACK, access("=p"), &guarded, Err(NoPeers)),
+        (LOOPBACK, access(""), &starting, Err(NoPeers)),
+        (LOOPBACK, command("=q"), &guarded, Err(WrongLogin)),
+        (far, command("=p"), &guarded, Ok(false)),
+        (far, access(""), &insecure, Ok(true)),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let decided = exchange_from(source, &caller, node).await.0;
+        assert_eq!(decided.map(|credentials| credentials.is_peer()), decision, "row {row}");
+    }
+}
+
+#[tokio::test]
 async fn a_caller_may_administer_as_soon_as_the_node_has_its_password_too() {
     let node = access("=old");
     let credentials = exchange(&access("=new"), &node).await.0.expect("it is not refused");
@@ -96,7 +133,7 @@ async fn a_recorded_proof_is_refused_on_another_connection() {
     let (node, address) = port().await;
     let mut replay = NetStream::connect(&address).await.expect("a connection");
     replay.write_all(&recorded).await.expect("it is sent");
-    let decided = accept(&mut NetStream::Tcp(node.accept().await.expect("a connection").0), &member).await;
+    let decided = accept(&mut NetStream::Tcp(node.accept().await.expect("a connection").0), LOOPBACK, &member).await;
     assert_eq!(decided.expect("the exchange is complete").err(), Some(SecretRefusal::Wrong));
 }
 

@@ -36,7 +36,7 @@ pub(super) async fn find(config: &Config) -> Result<Option<GroupsText>, Diagnost
 
 /// The applied groups by the first member that answers, or the last node's error.
 async fn ask_members(seeds: &Seeds, config: &Config) -> Result<Option<GroupsText>, String> {
-    let (access, addresses) = (&config.access().map_err(first_line)?, seeds.addresses().await);
+    let (access, addresses) = (&config.access_of_command().map_err(first_line)?, seeds.addresses().await);
     let ask = |address: String| async move {
         let status = Admin::new(&address, access).map_err(first_line)?.status().await.map_err(first_line)?;
         if status.state.epoch() > 0 { Ok(status.state.groups().cloned()) } else { Err(first_line(status.phase)) }

@@ -4,12 +4,14 @@
 //! files, the log, and signals. Sockets, threads, store, settings and figures are separate for each
 //! node.
 
+use std::sync::LazyLock;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use forebay_cluster::topology::address;
 use forebay_cluster::{SLOT_COUNT, slot_of};
+use forebay_cluster::peer::ClusterSecrets;
 use forebay_origin::Diagnostic;
 use futures_util::FutureExt;
 use futures_util::future::{join_all, select_all};
@@ -207,7 +209,7 @@ impl Nodes {
 
 /// Refuses settings that the demo chooses itself.
 fn refuse(config: &Config) -> Result<(), Vec<Diagnostic>> {
-    let joins = config.role.member().is_some_and(|cluster| !cluster.join.is_empty() || cluster.discover.is_some());
+    let joins = config.role.member().is_some_and(ClusterConfig::has_seeds);
     if joins {
         Err(vec![Diagnostic::unplaced(
             "--join, --discover",
@@ -217,6 +219,13 @@ fn refuse(config: &Config) -> Result<(), Vec<Diagnostic>> {
     } else {
         Ok(())
     }
+}
+
+/// The secret by which the demo's nodes admit each other, if the user has set none. It is not
+/// required, so that the command line works with the demo as with a single node.
+fn own_secret() -> ClusterSecrets {
+    static SECRET: LazyLock<u128> = LazyLock::new(rand::random);
+    ClusterSecrets { secret: format!("{:032x}", *SECRET), other: None, is_required: false }
 }
 
 /// Replaces each default port by a free one. A port that the user has chosen stays.
@@ -238,8 +247,9 @@ fn with_free_ports(config: &Config) -> Config {
 /// It is `None` for the first node itself.
 fn config_of(config: &Config, number: usize, first: Option<&String>) -> Config {
     let free = |port: Option<u16>| port.map(|_| 0);
+    let cluster_secrets = config.cluster_secrets.clone().or_else(|| Some(own_secret()));
     // The nodes ignore the metadata of an ECS task, because all would get the same id from it.
-    let config = &Config { ecs_metadata: None, ..config.clone() };
+    let config = &Config { ecs_metadata: None, cluster_secrets, ..config.clone() };
     let Config { listeners, identity, role, .. } = config.clone();
     let identity = IdentityConfig {
         data_dir: identity.data_dir.map(|directory| directory.join(format!("node-{}", number + 1))),

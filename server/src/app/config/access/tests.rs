@@ -9,17 +9,26 @@ fn risks(arguments: &str) -> Vec<String> {
 }
 
 #[test]
-fn open_peer_ports_cause_a_warning_until_a_proof_is_required() {
-    let outside = "--bind 10.0.0.5 --requirepass x";
-    let with_secret = format!("{outside} --cluster-secret {SECRET}");
-    for open in [outside, "--bind 10.0.0.5 --insecure", "--requirepass x", "--join a:1", &with_secret] {
+fn only_insecure_opens_the_peer_ports_and_causes_a_warning() {
+    let (outside, insecure) = ("--bind 10.0.0.5 --requirepass x", "--bind 10.0.0.5 --insecure");
+    let with_secret = format!("{insecure} --cluster-secret {SECRET}");
+    for open in [insecure, &format!("{with_secret} --require-cluster-secret=false")] {
         assert_eq!(risks(open), ["--cluster-secret"], "{open}");
     }
-    let certificates = format!("{outside} --peer-tls-cert c --peer-tls-key k --peer-tls-ca a");
-    for closed in ["", &format!("{outside} --peer-port off"), &certificates] {
+    let certificates = format!("{insecure} --peer-tls-cert c --peer-tls-key k --peer-tls-ca a");
+    for closed in ["", "--join a:1", outside, &format!("{insecure} --peer-port off"), &with_secret, &certificates] {
         assert_eq!(risks(closed), [""; 0], "{closed}");
     }
-    assert_eq!(risks(&format!("{with_secret} --require-cluster-secret")), [""; 0]);
+}
+
+#[test]
+fn a_member_that_would_admit_no_other_is_refused() {
+    for guard in ["--requirepass x", "--bind 10.0.0.5 --tls-cert c --tls-key k"] {
+        let arguments: Vec<&str> = guard.split(' ').chain(["--join", "a:1"]).collect();
+        assert!(diagnostics(&arguments, &[])[0].contains("the same FOREBAY_CLUSTER_SECRET"), "{guard}");
+        config(&arguments, &[("FOREBAY_CLUSTER_SECRET", SECRET)]);
+        config(&arguments, &[("FOREBAY_INSECURE", "true")]);
+    }
 }
 
 #[test]
