@@ -95,6 +95,23 @@ fn failed_logins_are_counted_each_time_and_logged_once() {
 }
 
 #[test]
+fn white_space_in_a_password_file_is_not_part_of_the_password() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [file, backup] = ["password", "backup.rdb"].map(|name| directory.path().join(name).display().to_string());
+    for text in ["hunter2 \n", "hunter2\r", "\u{feff}hunter2\r\n \t\r\n"] {
+        std::fs::write(&file, text).expect("it is written");
+        let node = start(&format!("--requirepass-file {file}"));
+        assert_eq!(logged_in(&node, "hunter2").command("SET k v"), Reply::ok(), "{text:?}");
+        let peer = loopback(node.ports().peer).to_string();
+        for command in [&["cluster", "status", "--requirepass-file"][..], &["backup", &backup, "--password-file"]] {
+            let done = forebay_command().args(command).args([&file, "--node", &peer]).output().expect("it runs");
+            assert!(done.status.success(), "{text:?}: {}", String::from_utf8_lossy(&done.stderr));
+        }
+        std::fs::remove_file(&backup).expect("the backup exists");
+    }
+}
+
+#[test]
 fn foreign_host_names_are_refused_on_the_loopback_interface_or_with_a_list() {
     let answers = |node: &Forebay, path: &str| {
         ["evil.test", "cache.test:80", "localhost"]

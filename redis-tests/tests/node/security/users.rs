@@ -70,18 +70,35 @@ fn prepare(file: &Path) -> tempfile::TempDir {
 }
 
 #[test]
-fn an_empty_file_or_other_line_ends_remove_no_user() {
+fn a_file_without_users_is_refused_and_other_line_ends_remove_no_user() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let data = prepare(file.path());
-    for (text, has_users) in [(FILE.replace('\n', "\r"), true), (String::new(), false), ("# none\n".to_owned(), false)]
-    {
-        fs::write(&file, &text).expect("it is written");
-        let node = start_in(data.path(), &["--aclfile", file.path().to_str().expect("a path")]);
+    let (data, path) = (prepare(file.path()), file.path().to_str().expect("a path"));
+    fs::write(&file, FILE.replace('\n', "\r")).expect("it is written");
+    let node = start_in(data.path(), &["--aclfile", path]);
+    assert_eq!(node.connect().logged_in("admin hunter2").command("ACL LOAD"), Reply::ok());
+    for text in ["", " \n", "# none\n"] {
+        fs::write(&file, text).expect("it is written");
         let loaded = node.connect().logged_in("admin hunter2").command("ACL LOAD");
-        assert_eq!(loaded.is_error("ERR the file has no users"), !has_users, "{text:?}: {loaded}");
-        assert_eq!(node.output().contains("--aclfile has no users"), !has_users, "{text:?}");
-        assert_guarded(&node, &text);
+        assert!(loaded.words().contains("has no users"), "{text:?}: {loaded}");
+        assert_guarded(&node, text);
+        let checked = forebay_command().args(["check", "--aclfile", path]).output().expect("it runs");
+        assert!(!checked.status.success() && String::from_utf8_lossy(&checked.stderr).contains("has no users"));
+        assert!(Forebay::start(ForebayOptions::with(&["--aclfile", path])).is_err(), "{text:?}");
     }
+}
+
+#[test]
+fn a_file_that_was_saved_without_any_rules_can_be_read_again() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(&file, "user gone on nopass\n").expect("it is written");
+    let args = format!("--requirepass root --aclfile {}", file.path().display());
+    let node = start(&args);
+    let mut root = node.connect().logged_in("root");
+    assert!(eventually(TIMEOUT, || root.command("ACL DELUSER gone") == Reply::Integer(1)));
+    assert_eq!([root.command("ACL SAVE"), root.command("ACL LOAD")], [Reply::ok(), Reply::ok()]);
+    let again = start(&args);
+    assert!(again.connect().command("GET k").is_error("NOAUTH"));
+    assert!(again.connect().logged_in("root").command("GET k").is_nil());
 }
 
 #[test]

@@ -13,7 +13,7 @@ use sqlx::postgres::PgConnectOptions;
 use super::authenticate::blocking;
 use super::parameters::{Given, Host, Parameters};
 use super::url;
-use crate::config::text_file::read_text_file;
+use crate::config::text_file::{read_password_file, read_text_file, secret_lines};
 use crate::session::SessionError;
 
 /// SQLSTATE "invalid password".
@@ -93,7 +93,7 @@ fn of_url_file(path: &Path, host: &Host, user: &str, database: &str) -> Option<S
     static WARNING: Once = Once::new();
     let text = read_text_file(path).unwrap_or_default();
     let environment = |name: &str| if name == "PGUSER" { Some(user.to_owned()) } else { std::env::var(name).ok() };
-    let mut urls = text.lines().filter_map(|line| Parameters::parse(line, &environment).ok());
+    let mut urls = secret_lines(&text).filter_map(|line| Parameters::parse(line, &environment).ok());
     let found = urls.find(|url| url.hosts.contains(host) && url.user == user && url.database == database);
     if let Some(Password::Fixed(password)) = found.map(|url| url.password) {
         return Some(password);
@@ -108,14 +108,8 @@ fn of_url_file(path: &Path, host: &Host, user: &str, database: &str) -> Option<S
     None
 }
 
-/// The content of the file, without the line break at its end.
 fn of_file(path: &Path) -> Result<String, String> {
-    let diagnostic = |problem: &dyn fmt::Display| format!("the password file {} {problem}", path.display());
-    let text = std::fs::read_to_string(path).map_err(|error| diagnostic(&format_args!("cannot be read: {error}")))?;
-    match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(diagnostic(&"is empty")),
-        password => Ok(password.to_owned()),
-    }
+    read_password_file(path).map_err(|problem| format!("the password file {} {problem}", path.display()))
 }
 
 /// sqlx looks the password up when it parses a URL, and returns it only as a part of a URL.

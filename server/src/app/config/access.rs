@@ -34,7 +34,6 @@ pub(super) fn read_aclfile(
     let path = reader.file_path("aclfile", config_file).filter(|_| !reader.command_line.task.is_command());
     let demands_login = match path.as_ref().map(|path| file::read(path, &RuleContext::default())) {
         None => has_requirepass,
-        Some(Ok(users)) if users.is_empty() => has_requirepass,
         Some(Ok(users)) => {
             let (default, passwords) = (&users[DEFAULT], &users[DEFAULT].passwords);
             let is_open = passwords.has_requirepass && !has_requirepass && passwords.hashes.is_empty();

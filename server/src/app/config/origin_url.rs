@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use forebay_origin::{URL_FILE, read_text_file};
+use forebay_origin::{URL_FILE, read_text_file, secret_lines};
 
 use super::reader::Environment;
 
@@ -70,7 +70,7 @@ pub(super) fn with_password_file(url: String, file: Option<&Path>) -> String {
 /// cannot be read twice.
 pub(super) fn with_url_file(url: String, file: Option<&Path>) -> String {
     let has_url =
-        |file: &&Path| file.is_file() && read_text_file(file).is_ok_and(|text| text.lines().any(|it| it == url));
+        |file: &&Path| file.is_file() && read_text_file(file).is_ok_and(|text| secret_lines(&text).any(|it| it == url));
     match file.filter(|_| url.starts_with("postgres")).filter(has_url) {
         Some(file) => with_path(&url, URL_FILE, file),
         None => url,

@@ -5,11 +5,12 @@ use std::cmp::Ordering;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use forebay_origin::{Diagnostic, Span, TextFileError, read_text_file};
+use forebay_origin::{Diagnostic, Span, TextFileError, read_text_file, secret_lines};
 
 use super::command_line::CommandLine;
 use super::file::ConfigFile;
 use super::setting::{Setting, Topic};
+use super::task::Task;
 use crate::core::identity::Preset;
 
 /// Looks up the value of an environment variable.
@@ -127,7 +128,7 @@ impl SettingsReader<'_> {
             Some(Ordering::Greater) => return (setting, texts, sources),
             // A container's start script may have read the file into the variable itself.
             Some(Ordering::Equal) if matches!(source, Source::Environment) => {
-                if lines_of_secret(&path, setting).ok().as_ref() != Some(&texts) {
+                if self.lines_of_secret(&path, setting).ok().as_ref() != Some(&texts) {
                     let problem = format!("it is ignored, because {} has another value", setting.variable());
                     self.ignored.push(Diagnostic::unplaced(file.variable(), problem, "set only one of them"));
                 }
@@ -136,7 +137,7 @@ impl SettingsReader<'_> {
             Some(Ordering::Equal) => {
                 Err(BadValue::new(format!("{} is given, too", setting.flag()), "give only one of them"))
             }
-            Some(Ordering::Less) | None => lines_of_secret(&path, setting),
+            Some(Ordering::Less) | None => self.lines_of_secret(&path, setting),
         };
         let lines = lines.map_err(|bad_value| self.diagnostic(file, &source, bad_value)).unwrap_or_default();
         let sources = vec![source; lines.len()];
@@ -185,21 +186,27 @@ impl SettingsReader<'_> {
             self.diagnostics.push(diagnostic);
         }
     }
-}
 
-/// The values in the file of a secret. An empty file is refused, because a node would otherwise
-/// start without its password.
-fn lines_of_secret(path: &str, secret: &Setting) -> Result<Vec<String>, BadValue> {
-    let bad_value = |problem: &str, hint| BadValue::new(format!("{path} {problem}"), hint);
-    let text = read_text_file(Path::new(path)).map_err(|error| match error {
-        TextFileError::Io(error) => bad_value(&format!("cannot be read: {error}"), ""),
-        TextFileError::Encoding(_) => bad_value("is not text", "save it in UTF-8"),
-    })?;
-    let lines: Vec<String> = text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
-    match lines.len() {
-        0 => Err(bad_value("is empty", "write the value into it")),
-        2.. if !secret.repeats => Err(bad_value("has several lines", "write only the value into it")),
-        _ => Ok(lines),
+    /// The values in the file of a secret. An empty file is refused, because a node would otherwise
+    /// start without its password.
+    fn lines_of_secret(&mut self, path: &str, secret: &Setting) -> Result<Vec<String>, BadValue> {
+        let bad_value = |problem: &str, hint| BadValue::new(format!("{path} {problem}"), hint);
+        let text = read_text_file(Path::new(path)).map_err(|error| match error {
+            TextFileError::Io(error) => bad_value(&format!("cannot be read: {error}"), ""),
+            TextFileError::Encoding(_) => bad_value("is not text", "save it in UTF-8"),
+        })?;
+        let lines: Vec<String> = secret_lines(&text).map(str::to_owned).collect();
+        let is_trimmed = lines.iter().any(|value| text.lines().all(|line| line != value));
+        if is_trimmed && self.command_line.task == Task::Check {
+            let problem = format!("{path} has white space around its value, which is not part of the value");
+            let hint = "remove it, and make sure that clients and other nodes use the value without it";
+            self.ignored.push(Diagnostic::unplaced(format!("{}-file", secret.flag()), problem, hint));
+        }
+        match lines.len() {
+            0 => Err(bad_value("is empty", "write the value into it")),
+            2.. if !secret.repeats => Err(bad_value("has several lines", "write only the value into it")),
+            _ => Ok(lines),
+        }
     }
 }
 

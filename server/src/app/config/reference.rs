@@ -39,7 +39,8 @@ A flag overrides the variable, the variable overrides the file, and the file ove
 - `-h` shows examples and the main settings, and `--help` shows all. `forebay completions bash` prints shell completions
   (also for `zsh` and `fish`), and `forebay manual DIR` writes man pages.
 - Each secret has a second setting that names a file with its value, such as `FOREBAY_REQUIREPASS_FILE`. The file is read
-  at the start. Only the database's password is [read again](hosted-postgres.md#passwords) for each connection.
+  at the start, without blank lines and the white space around the value.
+  Only the database's password is [read again](hosted-postgres.md#passwords) for each connection.
 - A relative path of `groups` in the configuration file is looked up in the working directory, and then in that file's directory.
 - A [frontend](cluster.md#frontends) has only some of the settings. `forebay frontend --help` lists them.
 - These pages explain the settings in use: [cluster](cluster.md), [groups](groups.md) and

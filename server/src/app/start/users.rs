@@ -1,11 +1,9 @@
 //! Reads `--aclfile` at the start, and tells the ports for nodes about the users.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Release;
 
 use forebay_cluster::Access;
 use forebay_origin::Diagnostic;
-use tracing::warn;
 
 use super::error::StartError;
 use crate::app::config::Config;
@@ -25,12 +23,6 @@ pub(super) fn read_file(node: &Node) -> Result<Option<FileUsers>, StartError> {
     let users = file::read(path, &edit::context(node));
     let users =
         users.map_err(|problem| StartError::Diagnostics(vec![Diagnostic::unplaced("--aclfile", problem, "")]))?;
-    if users.is_empty() {
-        let effect = if node.cluster.is_some() { "it changes none" } else { "only --requirepass can demand a login" };
-        warn!("--aclfile has no users, so {effect}: check {}", path.display());
-        node.users.awaits_file.store(false, Release);
-        return Ok(None);
-    }
     let mut provisional = Directory::default();
     provisional.users.insert(DEFAULT.to_owned(), Arc::clone(&users[DEFAULT]));
     agreed::install(node, provisional, 0, |_| true);

@@ -16,21 +16,23 @@ const MAX_FILE: u64 = 4 << 20;
 /// Windows editors begin a file with these bytes.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// The users of a file by their names, with the default user. Empty if the file names no user. It may
-/// have been truncated, so it must not stand for a default user who may do everything.
+/// The users of a file by their names, with the default user.
 pub(crate) type FileUsers = BTreeMap<String, Arc<User>>;
 
 /// Reads all users, or none.
 ///
 /// # Errors
-/// The first problem with its line. The text has no password, so it may be logged.
+/// The first problem with its line. A file without users is refused: it may have been truncated, so
+/// it must not stand for a default user who may do everything.
+/// The text has no password, so it may be logged.
 pub(crate) fn read(path: &Path, context: &RuleContext) -> Result<FileUsers, String> {
     let (mut text, shown) = (Vec::new(), path.display());
     let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE + 1).read_to_end(&mut text));
     if read.map_err(|error| format!("{shown} cannot be read: {error}"))? as u64 > MAX_FILE {
         return Err(format!("{shown} has more than {MAX_FILE} bytes"));
     }
-    parse(&text, context).map_err(|(line, problem)| format!("{shown}:{line}: {problem}"))
+    let users = parse(&text, context).map_err(|(line, problem)| format!("{shown}:{line}: {problem}"))?;
+    if users.is_empty() { Err(format!("{shown} has no users")) } else { Ok(users) }
 }
 
 /// The text of a file with these users.
@@ -38,9 +40,13 @@ pub(crate) fn read(path: &Path, context: &RuleContext) -> Result<FileUsers, Stri
 /// # Errors
 /// When the file would give other users.
 pub(crate) fn write(users: &FileUsers) -> Result<Vec<u8>, &'static str> {
-    let text = text_of(users);
+    let mut text = text_of(users);
+    // A file without users could not be read again.
+    if text.is_empty() {
+        text = line_of(&User::built_in());
+    }
     let read = parse(&text, &RuleContext { is_agreed: true, ..RuleContext::default() });
-    let is_same = |read: FileUsers| text.is_empty() || read.values().map(rules_of).eq(users.values().map(rules_of));
+    let is_same = |read: FileUsers| read.values().map(rules_of).eq(users.values().map(rules_of));
     if read.is_ok_and(is_same) { Ok(text) } else { Err("a pattern in a selector ends with `)`: write `[)]` instead") }
 }
 
@@ -56,7 +62,11 @@ fn rules_of(user: &Arc<User>) -> Vec<Vec<u8>> {
 /// Leaves out an unchanged default user, so that Redis can read the file, too.
 fn text_of(users: &FileUsers) -> Vec<u8> {
     let changed = users.values().filter(|user| ***user != User::built_in());
-    changed.flat_map(|user| [rules::line(user, &user.passwords), Vec::from("\n")]).flatten().collect()
+    changed.flat_map(|user| line_of(user)).collect()
+}
+
+fn line_of(user: &User) -> Vec<u8> {
+    [rules::line(user, &user.passwords), Vec::from("\n")].concat()
 }
 
 fn parse(text: &[u8], context: &RuleContext) -> Result<FileUsers, (usize, String)> {

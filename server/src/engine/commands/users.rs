@@ -79,21 +79,8 @@ impl Engine {
         let (path, context) = (self.users_file()?, edit::context(&self.node));
         let users = off_thread(move || file::read(&path, &context)).await;
         let users = users.map_err(|problem| format!("ERR {problem}. No user was changed"))?;
-        let replace = |known: &Directory| {
-            if !users.is_empty() {
-                Ok(edit::replace_users(known, &users))
-            } else if known.users == Directory::default().users {
-                Ok(edit::replace_users(known, &known.users))
-            } else {
-                Err(CommandError::text(
-                    "ERR the file has no users, so no user was changed. To remove users, use ACL DELUSER",
-                ))
-            }
-        };
-        self.change_users(session, Some(args), replace).await?;
-        if !users.is_empty() {
-            self.node.users.end_override();
-        }
+        self.change_users(session, Some(args), |known| Ok(edit::replace_users(known, &users))).await?;
+        self.node.users.end_override();
         Ok(())
     }
 
