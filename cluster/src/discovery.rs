@@ -126,9 +126,9 @@ impl Seeds {
         self.fixed.is_empty() && self.source.is_none()
     }
 
-    /// True if the seeds can change.
-    pub fn may_change(&self) -> bool {
-        self.source.is_some()
+    /// True if `--join` names the address.
+    pub fn is_fixed(&self, address: &str) -> bool {
+        self.fixed.iter().any(|fixed| fixed == address)
     }
 
     /// The present peer ports, as `host:port`. If the source does not answer, its last answer is

@@ -4,7 +4,8 @@
 //! others report. The node with the smallest id forms the cluster. Nodes with seeds and
 //! `--bootstrap-expect 1` only join a cluster, and are left out of this choice. The chosen node
 //! waits until it knows as many nodes as are expected, and each of them has reported the same set
-//! of known nodes.
+//! of known nodes. It also waits until every node in its `--join` answers, because a silent one may
+//! be a member of a cluster that the others have forgotten with their disks.
 //!
 //! # Why only one node forms a cluster
 //!
@@ -82,11 +83,11 @@ pub(super) struct Candidates {
     forms: Option<ClusterId>,
     /// The cluster and number in this node's Raft log.
     stored: Option<(ClusterId, NodeNumber)>,
-    /// The seeds may be other nodes. With an `expect` of 1, this node then only joins a cluster.
-    needs_others: bool,
-    /// This node has sent a greeting with `may_form` false to a node that may form a cluster. That
-    /// node does not wait for this one, so this node must not form a cluster later.
-    has_left_forming_to_others: bool,
+    /// With seeds and an `expect` of 1, this node only joins a cluster. This holds even if it is its
+    /// own only seed, because other nodes may have joined it before it lost its disk.
+    has_seeds: bool,
+    /// The addresses in `--join` that did not answer the last greeting.
+    pub(super) silent_seeds: Vec<String>,
     /// The only cluster that this node may join, and the addresses of its members.
     former: Option<(ClusterId, Vec<String>)>,
 }
@@ -108,8 +109,8 @@ impl Candidates {
             cluster: None,
             forms: None,
             stored: None,
-            needs_others: has_seeds,
-            has_left_forming_to_others: false,
+            has_seeds,
+            silent_seeds: Vec::new(),
             former: None,
         }
     }
@@ -142,7 +143,6 @@ impl Candidates {
             return;
         }
         let address = greeting.description.peer_address();
-        self.has_left_forming_to_others |= greeting.may_form && !self.may_form();
         self.reported.remove(id);
         if let Some((cluster, _)) = greeting.identity {
             if self.former.as_ref().is_none_or(|(former, _)| *former == cluster) {
@@ -163,17 +163,9 @@ impl Candidates {
         self.heard.insert(id.clone(), Candidate { address, may_form: greeting.may_form, known, heard: now });
     }
 
-    /// Must be called when all seeds are this node itself. The node may then form a cluster, even a
-    /// cluster of one if no other nodes are expected.
-    pub(super) fn found_only_itself(&mut self) {
-        // This node may have greeted the nodes in `reported` with `may_form` false too, although it
-        // got no answer.
-        self.needs_others &= self.has_left_forming_to_others || !self.reported.is_empty();
-    }
-
     /// True if this node may form a cluster. Otherwise it only joins one.
     pub(super) fn may_form(&self) -> bool {
-        self.former.is_none() && !(self.needs_others && self.expect == 1)
+        self.former.is_none() && !(self.has_seeds && self.expect == 1)
     }
 
     /// Forgets the known cluster, because it could not be joined.
@@ -225,7 +217,7 @@ impl Candidates {
             return Next::Join(*cluster, address.clone());
         }
         let known: BTreeSet<NodeId> = self.known().into_iter().map(|(id, _)| id).collect();
-        let is_enough = known.len() >= self.expect && self.may_form();
+        let is_enough = known.len() >= self.expect && self.may_form() && self.silent_seeds.is_empty();
         let is_first = self.heard.iter().all(|(id, candidate)| !candidate.may_form || *id > self.me.id);
         let agree = self.heard.values().all(|candidate| candidate.known == known);
         if is_enough && agree && is_first {
@@ -316,11 +308,9 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_expects_one_node_forms_a_cluster_only_without_other_seeds() {
+    fn a_node_that_expects_one_node_forms_a_cluster_only_without_seeds() {
         let mut a = candidates(1, 1);
         assert!(matches!(a.next(), Next::Wait { .. }));
-        a.found_only_itself();
-        assert!(forms(&mut a));
         assert!(forms(&mut Candidates::new(description(1), 1, false)));
     }
 
@@ -332,8 +322,6 @@ mod tests {
         greet(&mut joins, &mut forms);
         assert!(matches!(forms.next(), Next::Form(_)));
         assert!(matches!(joins.next(), Next::Wait { .. }));
-        joins.found_only_itself();
-        assert!(matches!(joins.next(), Next::Wait { .. }), "the other node forms the cluster");
     }
 
     #[test]

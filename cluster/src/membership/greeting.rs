@@ -63,7 +63,7 @@ impl LocalNode {
     pub(super) async fn greet_all(self: &Arc<LocalNode>, logged: &mut LoggedProblems) {
         let seeds = self.seeds.addresses().await;
         let mut addresses = self.candidates.lock().addresses();
-        addresses.extend(seeds.iter().cloned());
+        addresses.extend(seeds);
         // A single node with a password would refuse its own call.
         addresses.extend(self.book.peers().into_iter().filter(|address| *address != self.me.peer_address()));
         let former = self.incarnation();
@@ -71,31 +71,25 @@ impl LocalNode {
             let greeted = self.greet(&address).await;
             (address, greeted)
         }));
-        let mut seeds_that_are_others = seeds.len();
+        let mut silent_seeds = Vec::new();
         for (address, greeted) in greetings.await {
             match greeted {
                 Ok(greeting) => {
                     logged.unreachable.remove(&address);
-                    if self.is_own(&greeting, former) && seeds.contains(&address) {
-                        seeds_that_are_others -= 1;
-                    }
                     self.check(logged, &address, &greeting, former);
                 }
                 Err(why) => {
                     if logged.unreachable.insert(address.clone()) {
                         tracing::info!("cluster: {address} does not answer, and is tried repeatedly ({why})");
                     }
+                    if self.seeds.is_fixed(&address) && address != self.me.peer_address() {
+                        silent_seeds.push(address);
+                    }
                 }
             }
         }
         let mut candidates = self.candidates.lock();
-        // The seeds are the nodes that `--join` and `--discover` name. If only `--join` is set, and
-        // it names only this node, the node is alone. The source of `--discover` may list only this
-        // node because the others are not registered yet. If each node formed a cluster then, there
-        // would be several.
-        if seeds_that_are_others == 0 && !self.seeds.may_change() {
-            candidates.found_only_itself();
-        }
+        candidates.silent_seeds = silent_seeds;
         if let Some(since) = Instant::now().checked_sub(self.timing.forget_after) {
             candidates.forget_silent(since);
         }

@@ -135,9 +135,14 @@ impl LocalNode {
                 super::disk::FILE
             );
         }
+        let may_form = self.candidates.lock().may_form();
+        let silent = self.candidates.lock().silent_seeds.join(", ");
         let what = match missing {
-            0 if self.candidates.lock().may_form() => "another node to form the cluster".to_owned(),
-            0 => "a cluster to join (to form a new one, set --bootstrap-expect to the number of its nodes)".to_owned(),
+            0 if !may_form => "a cluster to join (to form a new one, set --bootstrap-expect to the number of its \
+                               nodes; a single node needs neither --join nor --discover)"
+                .to_owned(),
+            0 if silent.is_empty() => "another node to form the cluster".to_owned(),
+            0 => format!("{silent}, which may have a cluster already (if a node is gone for good, remove it from --join)"),
             1 => "1 more node".to_owned(),
             _ => format!("{missing} more nodes"),
         };

@@ -38,6 +38,33 @@ fn with_pending_writes(database: &mut Database) -> Cluster {
 }
 
 #[test]
+fn nodes_without_their_disks_wait_for_a_silent_node_and_form_no_second_cluster() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let survivor = format!("{}:{}", cluster.nodes[2].host(), PORTS.peer);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
+    for node in &mut cluster.nodes[..2] {
+        node.wipe();
+        node.replace_arg("--bootstrap-expect", "2");
+        node.start();
+    }
+    let waiting = format!("waiting for {survivor}, which may have a cluster");
+    cluster.nodes[..2].iter().for_each(|node| node.await_words(&[&waiting]));
+    cluster.nodes[2].start();
+    let through_survivor = |node: &NodeProcess| node.unreadiness().is_some_and(|why| why.contains("joining cluster"));
+    assert!(eventually(TIMEOUT, || cluster.nodes[..2].iter().all(through_survivor)), "they join no cluster");
+}
+
+#[test]
+fn a_node_that_joins_only_itself_forms_no_cluster() {
+    let mut cluster = Cluster::prepare(ClusterOptions { nodes: 1, ..ClusterOptions::default() });
+    let node = &mut cluster.nodes[0];
+    node.add_args(&["--join", &format!("{}:{}", node.host(), PORTS.peer)]);
+    node.start();
+    node.await_words(&["waiting for a cluster to join"]);
+    assert!(!node.is_ready() && !node.output().contains("forming cluster"));
+}
+
+#[test]
 fn a_late_survivor_brings_its_pending_writes_into_a_new_cluster() {
     let mut database = Database::start(SCHEMA);
     let mut cluster = with_pending_writes(&mut database);
@@ -51,8 +78,10 @@ fn a_late_survivor_brings_its_pending_writes_into_a_new_cluster() {
     database.start_again();
     cluster.nodes.iter_mut().for_each(|node| node.replace_arg("--min-acks", "1"));
     // Two nodes form the cluster, and raise its cutoffs above the epochs of the old journal.
+    let first = format!("{}:{}", cluster.nodes[0].host(), PORTS.peer);
     for node in &mut cluster.nodes[..2] {
         node.replace_arg("--bootstrap-expect", "2");
+        node.replace_arg("--join", &first);
         node.start();
     }
     cluster.await_settled();

@@ -185,7 +185,7 @@ static SETTINGS: &[Setting] = &[
         "bootstrap-expect",
         "COUNT",
         "1",
-        "On the first start, form the cluster as soon as this many nodes have found each other",
+        "On the first start, form the cluster when this many nodes have found each other, and all nodes in --join answer; with 1, a node with --join or --discover only joins",
     )
     .of_nodes(NO_MEMBER),
     Setting::new(Topic::Cluster, "copies", "COUNT", "3", "Replicas of each entry, including the owner's; at most 7")
