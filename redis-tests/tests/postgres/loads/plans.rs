@@ -71,6 +71,29 @@ fn no_batch_reads_a_list_or_a_document_again_for_each_row() {
     }
 }
 
+/// In a lateral join, Postgres 15 runs the subquery of these loads only for the first key.
+#[test]
+fn no_key_of_a_batch_gets_the_rows_of_another() {
+    let database = Database::start(
+        "CREATE TABLE t AS SELECT n AS id, n % 50 AS v FROM generate_series(1, 500) n; \
+         ALTER TABLE t ADD PRIMARY KEY (id); ANALYZE",
+    );
+    let of = |rows: &str| format!("SELECT * FROM ({rows}) x WHERE x.id = (SELECT v FROM t WHERE id = $1)");
+    let (united, distinct) = (of("TABLE t UNION TABLE t"), of("SELECT DISTINCT * FROM t"));
+    let loads = [
+        format!("SELECT sum(id) FROM (({united}) EXCEPT SELECT -id, -v FROM t) r"),
+        format!("SELECT sum(id) FROM (({united}) INTERSECT TABLE t) r"),
+        format!("WITH r AS MATERIALIZED ({distinct}) SELECT sum(id) FROM r"),
+    ];
+    let groups = loads.iter().zip(0..).map(|(load, at)| group(&format!("g{at}"), &format!("g{at}:{{x}}"), load, ""));
+    let server = Forebay::with_database(&database, &String::from_iter(groups), &PATIENT);
+    let mut client = server.connect();
+    for (at, load) in loads.iter().enumerate() {
+        let rows = client.command(&format!("MGET g{at}:1 g{at}:2 g{at}:3"));
+        assert_eq!(rows.items(), Some(&["1", "2", "3"].map(Reply::bulk)[..]), "{load}");
+    }
+}
+
 #[test]
 fn lists_of_one_element_share_a_plan() {
     let database = Database::start(&format!("{PEOPLE}; ALTER ROLE ALL SET pg_stat_statements.track_planning = on"));

@@ -63,6 +63,8 @@ struct PlanNode {
     table: String,
     schema: String,
     filter: String,
+    #[serde(rename = "One-Time Filter")]
+    one_time_filter: String,
     #[serde(rename = "Join Filter")]
     join_filter: String,
     #[serde(rename = "Recheck Cond")]
@@ -163,7 +165,23 @@ impl PlanNode {
     fn may_mix_keys(&self) -> bool {
         let has_subquery = |node: &PlanNode| node.all().any(|below| below.role == "SubPlan");
         let of_table = |node: &&PlanNode| node.role == "Member" && !node.table.is_empty();
-        self.has_hashed_subquery || self.all().filter(of_table).any(has_subquery)
+        let repeated = self.all().filter(|node| node.role == "Inner" || node.role == "SubPlan");
+        self.has_hashed_subquery
+            || self.all().filter(of_table).any(has_subquery)
+            || repeated.flat_map(PlanNode::all).any(PlanNode::may_keep_init_plan)
+    }
+
+    /// True if the node may keep the result of an uncorrelated subquery for the next key. When
+    /// Postgres 15 removes a needless subquery scan, it moves the scan's init plans to the node
+    /// below, which does not notice a new key. The plan does not show such a move. Only a node that
+    /// merely returns its subqueries' results is sure to be their original place.
+    fn may_keep_init_plan(&self) -> bool {
+        let is_init_plan = |below: &PlanNode| below.role == "InitPlan";
+        let only_returns_them = self.kind == "Result"
+            && self.filter.is_empty()
+            && self.one_time_filter.is_empty()
+            && self.plans.iter().all(is_init_plan);
+        self.plans.iter().any(is_init_plan) && !only_returns_them
     }
 
     /// True if the node computes something from a key for each row. In a key's own statement, the planner
