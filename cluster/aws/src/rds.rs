@@ -76,10 +76,11 @@ fn token(
     Ok(token)
 }
 
-/// The region in the name of an instance, a cluster or a proxy of RDS.
+/// The region in the name of an instance, a cluster or a proxy of RDS. The endpoint of an Aurora
+/// global database has `global` in its place.
 fn region_of(host: &str) -> Option<&str> {
     let name = host.strip_suffix(".rds.amazonaws.com").or(host.strip_suffix(".rds.amazonaws.com.cn"))?;
-    name.rsplit('.').next()
+    name.rsplit('.').next().filter(|label| *label != "global")
 }
 
 #[cfg(test)]
@@ -121,5 +122,6 @@ mod tests {
     fn only_a_name_of_rds_has_a_region() {
         assert_eq!(region_of("shop.proxy-c9akciq32.us-east-2.rds.amazonaws.com"), Some("us-east-2"));
         assert_eq!(region_of("db.shop.internal"), None);
+        assert_eq!(region_of("shop.global-c9akciq32.global.rds.amazonaws.com"), None);
     }
 }
