@@ -8,10 +8,12 @@
 //! | `statistics` | the statements in `pg_stat_statements`, and the changes of tables |
 //! | `dialect` | turns the placeholders of drivers and of `pg_stat_statements` into parameters; pure |
 //! | `words` | names and refusals that follow from a query's words; pure |
+//! | `constants` | the parameters that may be constants of the application; pure |
 //! | `candidate` | makes the group of one query |
 //! | `report` | the groups file with its comments; pure |
 
 mod candidate;
+mod constants;
 mod dialect;
 mod report;
 mod statistics;
@@ -47,6 +49,8 @@ pub enum Queries<'t> {
 pub struct SuggestedGroups {
     pub file: String,
     pub groups: usize,
+    /// The groups that are comments until the user has decided on their constants.
+    pub undecided: usize,
     pub left_out: usize,
 }
 
@@ -97,7 +101,13 @@ pub fn suggest_groups<'a>(
         sessions.close().await;
         progress(steps - 1, steps);
         check(config, &mut report).await?;
-        Ok(SuggestedGroups { file: report.to_string(), groups: report.groups.len(), left_out: report.omissions() })
+        let undecided = report.groups.iter().filter(|(_, candidate)| !candidate.undecided.is_empty()).count();
+        Ok(SuggestedGroups {
+            file: report.to_string(),
+            groups: report.groups.len(),
+            undecided,
+            left_out: report.omissions(),
+        })
     }
     .boxed()
 }

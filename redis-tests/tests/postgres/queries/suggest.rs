@@ -62,9 +62,10 @@ fn the_workload_becomes_groups_and_each_other_statement_gets_a_reason() {
         let start = sql.split(['\'', '=']).next().expect("a start").split(' ').take(3).collect::<Vec<_>>().join(" ");
         assert!(file.split("# Left out").skip(1).any(|it| it.contains(reason) && it.contains(&start)), "{sql}: {file}");
     }
-    for words in ["the client now chooses them", "% of the database's time, 2 calls", "(estimate): public.items"] {
+    for words in ["these may be constants", "% of the database's time, 2 calls", "(estimate): public.items"] {
         assert!(file.contains(words), "{words}: {file}");
     }
+    let file = file.replace("#? ", "");
     assert!(!file.contains("hunter2") && check(&url, &file).is_right, "{file}");
 
     let mut store = Store::at(database, &url, &file, &[]);
@@ -75,7 +76,9 @@ fn the_workload_becomes_groups_and_each_other_statement_gets_a_reason() {
         assert!(get(&mut store, key).words().starts_with('['), "{key}");
         store.commit("UPDATE items SET name = name || 's', day = day + 1");
     }
-    let names = |file: &str| BTreeSet::from_iter(file.lines().filter(|it| it.starts_with("name =")).map(str::to_owned));
+    let names = |file: &str| {
+        BTreeSet::from_iter(file.replace("#? ", "").lines().filter(|it| it.starts_with("name =")).map(str::to_owned))
+    };
     assert_eq!(names(&suggest(&url, &["--workload"]).expect("a file")), names(&file), "Forebay's own are skipped");
     assert_eq!(names(&suggest(&url, &["--workload", "--top", "1"]).expect("a file")).len(), 1);
 
@@ -83,6 +86,43 @@ fn the_workload_becomes_groups_and_each_other_statement_gets_a_reason() {
     assert!(refusal(&url.replace("postgres@", "other@")).contains("pg_read_all_stats"));
     store.database.sql("DROP EXTENSION pg_stat_statements");
     assert!(refusal(&url).contains("CREATE EXTENSION pg_stat_statements"));
+}
+
+#[test]
+fn a_group_with_a_possible_constant_is_off_until_its_user_decides() {
+    let database = Database::start(
+        "CREATE TABLE kinds (kind int PRIMARY KEY); INSERT INTO kinds VALUES (0), (1);
+         CREATE TABLE posts (id int PRIMARY KEY, status text, kind int REFERENCES kinds, body text);
+         INSERT INTO posts SELECT n, CASE n WHEN 1 THEN 'draft' ELSE 'published' END, n % 2, 'post ' || n
+             FROM generate_series(1, 200) n; ANALYZE",
+    );
+    let reads = [
+        "SELECT body FROM posts WHERE status = 'published' AND id = 2",
+        "SELECT count(*) FROM posts WHERE kind = 0",
+        "SELECT left(body, 3) FROM posts WHERE id = 2",
+        "SELECT max(body) FROM posts WHERE id <> 1",
+        "SELECT kind FROM posts WHERE id = 2 LIMIT 21",
+    ];
+    database.reset_statistics();
+    database.sql(&String::from_iter(reads.map(|sql| format!("{sql}; {sql};"))));
+    let (url, file) = (database.url(), suggest(&database.url(), &["--workload"]).expect("a file"));
+    let names = |prefix: &str| Vec::from_iter(file.lines().filter_map(|it| it.strip_prefix(prefix)?.strip_suffix('"')));
+    let (on, off) = (names("name = \""), names("#? name = \""));
+    assert_eq!((on.len(), off.len()), (1, 4), "{file}");
+    for words in ["may be constants: $1 (status)\n", "Clients choose: $1 (id), $2 (limit)\n"] {
+        assert!(file.contains(words), "{words}: {file}");
+    }
+
+    let by_status = off.iter().find(|name| name.contains("by_status")).expect("a group");
+    let (draft, published) = (format!(r#"{by_status}:["draft",1]"#), format!("{by_status}:[null,2]"));
+    let mut store = Store::at(database, &url, &file, &[]);
+    assert_eq!(get(&mut store, &format!("{}:[3,1]", on[0])), Reply::bulk(r#"[["1"]]"#));
+    assert_eq!(get(&mut store, &draft), Reply::NilBulk);
+    let decided = store.server.process().directory().join("decided.toml");
+    std::fs::write(&decided, file.replace("#? ", "").replace("status = $1", "status = 'published'")).expect("a file");
+    store.server.administer(&["groups", "apply", &decided.to_string_lossy()]).expect("the groups are valid");
+    assert_eq!(get(&mut store, &draft), Reply::bulk("[]"));
+    assert_eq!(get(&mut store, &published), Reply::bulk(r#"[["post 2"]]"#));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use forebay_origin::internals::{Catalog, PostgresSession, SessionError, TypedQue
 use forebay_origin::{GroupConfig, KeyPattern, Shape, TableName};
 
 use super::Statement;
+use super::constants;
 use super::dialect::{Numbered, numbered};
 use super::statistics::{self, TableUsage};
 use super::words::{self, Words};
@@ -30,6 +31,8 @@ pub(super) struct Candidate {
     pub(super) typed: TypedQuery,
     /// The parameters that may be texts only because the query implies no type.
     pub(super) doubtful: Vec<usize>,
+    /// The parameters that may be constants of the application.
+    pub(super) undecided: BTreeSet<usize>,
     /// The rules in words.
     pub(super) sentences: Vec<String>,
     pub(super) tables: BTreeMap<TableName, TableUsage>,
@@ -58,7 +61,7 @@ impl Candidate {
         }
         let name = statement.name.clone().unwrap_or_else(|| group_name(&words, &subjects, &query.on_one_line()));
         let given = names.into_iter().filter_map(|(number, name)| Some((number, words::name(&name)?)));
-        let key = key(&name, typed.types.len(), &subjects.into_iter().chain(given).collect())?;
+        let key = key(&name, typed.types.len(), &subjects.clone().into_iter().chain(given).collect())?;
         // With a line end, the file has the query without escapes.
         let load = format!("{}\n", typed.sql.trim_start());
         let group = GroupConfig { is_auto: true, ..GroupConfig::new(name, key, load, Shape::Rows) };
@@ -85,7 +88,9 @@ impl Candidate {
             tables.insert(table.clone(), usage);
         }
         let is_wide = analysis.rules.iter().any(|rule| rule.is_of_whole_group() && !rule.is_void());
+        let undecided = statement.usage.map(|_| constants::undecided(&query, &words, &subjects, tables.values()));
         Ok(Candidate {
+            undecided: undecided.unwrap_or_default(),
             doubtful: free.into_iter().filter(|number| typed.types[number - 1] == "text").collect(),
             precision: match (is_wide, analysis.is_coarse) {
                 (true, _) => "every key",

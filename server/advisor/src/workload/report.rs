@@ -18,11 +18,14 @@ Apply its groups:  forebay groups apply FILE --set NAME
 A key is the group's name, a colon, and a JSON array with $1, $2 … The value is a JSON array of rows.";
 
 const CONSTANTS: &str = "
-warning: Postgres has replaced the constants of these queries by parameters, so the client now chooses them. With
-status = 'published', any client of the cache can also ask for drafts. To fix a value, write it back into `load`.
+Postgres shows each constant as a parameter, and clients choose the parameters. A group whose lines begin with `#? ` is off,
+because its query may have a constant such as status = 'published'. Write such values into `load`, and remove the `#? `.
 
 Shares count the application's time since pg_stat_statements was reset, with planning if Postgres tracks it. They are
 estimates of what a cache can save.";
+
+/// The beginning of each line of a group that waits for the user's decision.
+const UNDECIDED: &str = "#? ";
 
 /// The characters that are shown of a statement that is left out.
 const SHOWN: usize = 160;
@@ -104,7 +107,11 @@ impl fmt::Display for Report {
         let comments = |lines: Vec<String>| String::from_iter(lines.iter().map(|line| comment(line)));
         out.write_str(&comments(self.head()))?;
         for (statement, candidate) in &self.groups {
-            write!(out, "\n{}{}", comments(remarks(statement, candidate)), candidate.group.to_toml())?;
+            write!(out, "\n{}", comments(remarks(statement, candidate)))?;
+            let prefix = if candidate.undecided.is_empty() { "" } else { UNDECIDED };
+            for line in candidate.group.to_toml().split_inclusive('\n') {
+                write!(out, "{prefix}{line}")?;
+            }
         }
         let tail = comments(self.tail());
         if tail.is_empty() { Ok(()) } else { write!(out, "\n{tail}") }
@@ -113,7 +120,7 @@ impl fmt::Display for Report {
 
 fn remarks(
     statement: &Statement,
-    Candidate { group, typed, doubtful, sentences, tables, .. }: &Candidate,
+    Candidate { group, typed, doubtful, undecided, sentences, tables, .. }: &Candidate,
 ) -> Vec<String> {
     let usage = |Usage { calls, share }| format!("{:.1} % of the database's time, {calls} calls", 100.0 * share);
     let mut lines = Vec::from_iter(statement.usage.map(usage));
@@ -127,6 +134,13 @@ fn remarks(
         let numbers = Vec::from_iter(doubtful.iter().map(|number| format!("${number}"))).join(", ");
         lines.push(format!("Taken as text: {numbers}. For a number or a boolean, cast the parameter in `load`."));
     }
+    let parameters = |are_undecided: bool| {
+        let all = group.key.names().zip(1..).filter(|(_, number)| undecided.contains(number) == are_undecided);
+        let listed = Vec::from_iter(all.map(|(name, number)| format!("${number} ({name})"))).join(", ");
+        Some(listed).filter(|listed| !listed.is_empty() && statement.usage.is_some())
+    };
+    lines.extend(parameters(false).map(|listed| format!("Clients choose: {listed}")));
+    lines.extend(parameters(true).map(|listed| format!("Off, because these may be constants: {listed}")));
     let changes = Vec::from_iter(tables.iter().map(|(table, usage)| format!("{table} {}", rate(usage))));
     lines.push(format!("Changed rows a minute (estimate): {}", changes.join(", ")));
     lines.extend(sentences.iter().map(|sentence| format!("- {sentence}")));

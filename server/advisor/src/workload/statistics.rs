@@ -1,14 +1,19 @@
 //! Reads Postgres' statistics of statements and tables.
 
+use std::collections::BTreeMap;
+
 use forebay_origin::TableName;
 use forebay_origin::internals::{Catalog, Query, SessionError, literal};
 use serde::Deserialize;
 
 use super::Statement;
-use super::words::Words;
+use super::words::{self, Words};
 
 /// The SQLSTATE of an extension whose library is not loaded.
 const NOT_LOADED: &str = "55000";
+
+/// A key column with fewer values may be a kind of row, as in `status_id = 2` or `roles.name = 'admin'`.
+const MANY_VALUES: u32 = 100;
 
 const HOW_TO_INSTALL: &str = "add pg_stat_statements to shared_preload_libraries (most hosted services have done so), \
     restart Postgres, run CREATE EXTENSION pg_stat_statements in this database, and let the application run for a \
@@ -31,7 +36,7 @@ const STATEMENTS: &str = "
         GROUP BY query) __forebay_s";
 
 /// The [`TableUsage`] of the table with the schema and name `$1`. Counters that were never reset
-/// are as old as those of the archiver.
+/// are as old as those of the archiver. `$2` is [`MANY_VALUES`].
 const TABLE: &str = "
     SELECT json_build_array(
         (SELECT coalesce(sum(n_tup_ins + n_tup_upd + n_tup_del), 0) FROM pg_catalog.pg_stat_all_tables
@@ -40,7 +45,13 @@ const TABLE: &str = "
             FROM pg_catalog.pg_stat_database d, pg_catalog.pg_stat_archiver a WHERE datname = current_database()),
         EXISTS (SELECT FROM pg_catalog.pg_class o WHERE o.relname = c.relname AND o.oid <> c.oid AND NOT EXISTS (
             SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped
-            EXCEPT SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = o.oid))) AS __forebay_t
+            EXCEPT SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = o.oid)),
+        (SELECT coalesce(json_object_agg(a.attname, (
+                EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisunique AND a.attnum = ANY (indkey))
+                OR EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND contype = 'f' AND a.attnum = ANY (conkey))
+            ) AND EXISTS (SELECT FROM pg_catalog.pg_stats t WHERE (schemaname, tablename, t.attname) = (nspname, c.relname, a.attname)
+                AND greatest(n_distinct, -n_distinct * c.reltuples) >= $2)), '{}')
+            FROM pg_catalog.pg_attribute a WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped)) AS __forebay_t
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace WHERE (nspname, relname) = ($1)";
 
 /// The cost of a statement since the statistics were reset.
@@ -59,6 +70,16 @@ pub(super) struct TableUsage {
     pub(super) seconds: f64,
     /// True if another schema has a table with this name and these columns.
     pub(super) has_twin: bool,
+    /// Each column, with true if it is a part of a unique or a foreign key, and has many values.
+    columns: BTreeMap<String, bool>,
+}
+
+impl TableUsage {
+    /// `None` if the table has no column with this name of a capture.
+    pub(super) fn identifies_rows(&self, subject: &str) -> Option<bool> {
+        let is_meant = |column: &str| words::name(&column.to_lowercase()).is_some_and(|name| name == subject);
+        self.columns.iter().filter(|(column, _)| is_meant(column)).map(|(_, identifies)| *identifies).min()
+    }
 }
 
 pub(super) async fn statements(catalog: &mut Catalog) -> Result<Vec<Statement>, SessionError> {
@@ -86,5 +107,6 @@ fn of_application(mut found: Vec<(String, Usage)>) -> Vec<Statement> {
 
 pub(super) async fn table(catalog: &mut Catalog, table: &TableName) -> Result<TableUsage, SessionError> {
     let schema = table.schema.as_deref().unwrap_or_default();
-    catalog.json(&TABLE.replace("$1", &format!("{}, {}", literal(schema), literal(&table.name)))).await
+    let name = format!("{}, {}", literal(schema), literal(&table.name));
+    catalog.json(&TABLE.replace("$2", &MANY_VALUES.to_string()).replace("$1", &name)).await
 }

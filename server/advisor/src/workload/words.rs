@@ -67,6 +67,22 @@ impl Words {
         (0..self.0.len()).any(|at| number(&self.0[at]) == Some(parameter) && is_operand(at))
     }
 
+    /// True if this parameter is the value of a `LIMIT` or an `OFFSET`.
+    pub(super) fn is_of_page(&self, parameter: usize) -> bool {
+        self.0.windows(2).any(|pair| (pair[0] == "limit" || pair[0] == "offset") && number(&pair[1]) == Some(parameter))
+    }
+
+    /// True if the query selects the rows that equal this parameter, as `id = $1` and `id IN ($1, $2)`
+    /// do. False for any query with `NOT (…)`, which may turn that around.
+    pub(super) fn is_matched(&self, parameter: usize) -> bool {
+        let Some(at) = self.0.iter().position(|word| number(word) == Some(parameter)) else { return false };
+        let is_of_operand = |word: &&str| WRAPPERS.contains(word) || *word == "," || number(word).is_some();
+        let mut before = self.0[..at].iter().rev().map(String::as_str).skip_while(is_of_operand);
+        matches!(before.next(), Some("=" | "in"))
+            && before.next().is_some_and(|word| !COMPARISONS.contains(&word))
+            && !self.has(&["not", "("])
+    }
+
     fn has(&self, phrase: &[&str]) -> bool {
         self.0.windows(phrase.len()).any(|words| words == phrase)
     }

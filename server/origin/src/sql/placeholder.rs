@@ -80,7 +80,7 @@ impl Query {
     }
 
     /// The number of each placeholder, in the order of the text.
-    pub(crate) fn occurrences(&self) -> impl Iterator<Item = usize> {
+    pub fn occurrences(&self) -> impl Iterator<Item = usize> {
         self.placeholders.iter().map(|(_, number)| *number)
     }
 

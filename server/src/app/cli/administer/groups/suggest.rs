@@ -24,7 +24,7 @@ pub(super) async fn suggest(config: &Config, source: &Suggestion) -> Result<(), 
 async fn for_queries(origin: &OriginConfig, queries: Queries<'_>) -> Result<(), AdministerError> {
     let mut line = ProgressLine::new();
     let mut progress = |done, all| drop(line.show(done, all, "examining the queries"));
-    let SuggestedGroups { file, groups, left_out } =
+    let SuggestedGroups { file, groups, undecided, left_out } =
         suggest_groups(origin, queries, &mut progress).await.map_err(AdministerError::Diagnostics)?;
     drop(line);
     io::stdout().write_all(file.as_bytes())?;
@@ -32,6 +32,12 @@ async fn for_queries(origin: &OriginConfig, queries: Queries<'_>) -> Result<(), 
         return Err(AdministerError::Refused(
             "no query has got a group\n  hint: the printed file has the reasons".to_owned(),
         ));
+    }
+    if undecided > 0 {
+        writeln!(
+            io::stderr(),
+            "groups that are off until you decide on their constants: {undecided}, see `#?` in the file"
+        )?;
     }
     if left_out > 0 {
         writeln!(io::stderr(), "groups: {groups}; statements left out: {left_out}, see the end of the file")?;
