@@ -168,7 +168,8 @@ impl PeerPort {
         // acknowledgement.
         stream.set_nodelay().ok()?;
         let deadline = Instant::now() + FIRST_REQUEST;
-        let decision = in_time(&admitted, deadline, handshake::accept(&mut stream, address, &self.access)).await?.ok()?;
+        let decision =
+            in_time(&admitted, deadline, handshake::accept(&mut stream, address, &self.access)).await?.ok()?;
         match &decision {
             Err(refusal) => self.note_refusal(address, &refusal.to_string()),
             Ok(credentials) if credentials.has_wrong_password() => self.note_wrong_password(address),
@@ -281,7 +282,8 @@ impl Service<Request<Incoming>> for CheckedService {
 
     fn call(&self, mut request: Request<Incoming>) -> Answering {
         let Caller { decision, admitted, known, has_stream, .. } = &*self.caller;
-        let refuse = |why: &SecretRefusal| Either::Right(ready(Ok(Status::permission_denied(why.to_string()).into_http())));
+        let refuse =
+            |why: &SecretRefusal| Either::Right(ready(Ok(Status::permission_denied(why.to_string()).into_http())));
         match decision {
             Err(refusal) => refuse(refusal),
             Ok(credentials) if !credentials.is_peer() && !is_for_commands(request.uri().path()) => {

@@ -17,9 +17,9 @@ pub struct ApplyGroups {
     pub file: String,
     /// Skips the checks that query the databases.
     pub unchecked: bool,
-    /// Allows a file without any group, which removes all groups.
+    /// Allows a file without any group, which removes all groups that it replaces.
     pub may_be_empty: bool,
-    /// Replaces only the groups of this set.
+    /// The set whose groups are replaced. `None` for the groups that are in no set.
     pub set: Option<String>,
     pub is_dry_run: bool,
     /// Takes the groups of this former version instead of `text`.

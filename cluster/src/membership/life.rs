@@ -142,7 +142,9 @@ impl LocalNode {
                                nodes; a single node needs neither --join nor --discover)"
                 .to_owned(),
             0 if silent.is_empty() => "another node to form the cluster".to_owned(),
-            0 => format!("{silent}, which may have a cluster already (if a node is gone for good, remove it from --join)"),
+            0 => format!(
+                "{silent}, which may have a cluster already (if a node is gone for good, remove it from --join)"
+            ),
             1 => "1 more node".to_owned(),
             _ => format!("{missing} more nodes"),
         };

@@ -148,7 +148,11 @@ async fn ask_for_challenge(stream: &mut NetStream, access: &Access) -> io::Resul
 ///
 /// # Errors
 /// When the connection ends, or begins like the exchange and goes on differently.
-pub(crate) async fn accept(stream: &mut NetStream, caller: IpAddr, access: &Access) -> io::Result<Result<Credentials, SecretRefusal>> {
+pub(crate) async fn accept(
+    stream: &mut NetStream,
+    caller: IpAddr,
+    access: &Access,
+) -> io::Result<Result<Credentials, SecretRefusal>> {
     if stream.peek().await?.ok_or(io::ErrorKind::UnexpectedEof)? != GREETING[0] {
         return Ok(without_secret(access, caller, None, None));
     }

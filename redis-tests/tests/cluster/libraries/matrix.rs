@@ -88,8 +88,9 @@ impl Matrix {
         }
         // The harness speaks no TLS, so it asks the peer ports.
         let is_settled = |status: String| status.contains("all slots are in place");
-        let settles =
-            eventually(SETTLING, || (0..3).all(|node| cluster.command(node, &["status", SECRET]).is_ok_and(is_settled)));
+        let settles = eventually(SETTLING, || {
+            (0..3).all(|node| cluster.command(node, &["status", SECRET]).is_ok_and(is_settled))
+        });
         assert!(settles, "the cluster does not settle: {:?}", cluster.command(0, &["status", SECRET]));
         let frontend = cluster.prepare_frontend(&[0]);
         cluster.frontends[frontend].add_args(&["--requirepass", "of-the-frontend", SECRET]);

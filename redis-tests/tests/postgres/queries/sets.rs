@@ -110,9 +110,11 @@ fn a_set_replaces_and_rolls_back_only_its_own_groups() {
     run(node, "rollback --set shop-2").expect("it has a former version");
     apply(node, "", "--set shop-1 --allow-empty").expect("the old version is gone");
     assert_eq!(all(), "aa-ab");
-    let printed = apply(node, &groups("own=b"), "").expect("a file without a set replaces all groups");
-    assert!(printed.contains("removed  mail") && printed.contains("removes the set \"shop-2\""), "{printed}");
-    assert_eq!(all(), "b----");
+    let refusal = apply(node, &groups("own=b mail=a"), "").expect_err("the group belongs to a set");
+    assert!(refusal.contains("the set \"mail\" has another definition"), "{refusal}");
+    let printed = apply(node, &groups("own=b"), "").expect("a file replaces the groups without a set");
+    assert!(printed.contains("changed  own") && !printed.contains("remove"), "{printed}");
+    assert_eq!(all(), "ba-ab");
     run(node, "rollback").expect("the last change is undone");
     assert_eq!(all(), "aa-ab");
     let history = run(node, "history").expect("a history");

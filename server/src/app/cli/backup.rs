@@ -18,7 +18,7 @@ use tokio::runtime::Runtime;
 
 use super::migrate;
 use crate::app::config::Config;
-use crate::cache::groups::shared_file;
+use crate::cache::groups::{sets, shared_file};
 use crate::command::acl::agreed;
 use crate::redis::users::Directory;
 use crate::redis::users::user::User;
@@ -199,7 +199,7 @@ impl SavedCluster {
             return Ok(());
         }
         // The database may not be restored yet.
-        let (text, file) = (text.clone(), file.to_owned());
+        let (text, file) = (sets::as_backup(text), file.to_owned());
         let wanted = ApplyGroups { text, file, unchecked: true, may_be_empty: true, ..Default::default() };
         for name in admin.apply_groups(wanted).await?.removed {
             say(&format!("warning: removed the group {name:?}; any pending writes of it become dead letters"));

@@ -292,9 +292,9 @@ fn groups() -> Command {
         |name: &'static str, help: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
     let set = Arg::new(SET).long(SET).value_name("NAME").value_parser(set_name);
     let options = [
-        set.help("Replace only the groups of this set, such as those of one service [default: all groups]"),
+        set.help("Replace only the groups of this set, such as those of one service [default: the groups in no set; for a rollback, all]"),
         switch(UNCHECKED, "Do not prepare the groups' SQL at the node's origin first"),
-        switch(ALLOW_EMPTY, "Accept a file or a version without groups, which removes all groups, or the set"),
+        switch(ALLOW_EMPTY, "Accept a file or a version without groups, which removes the set, or the groups in no set"),
         switch(DRY_RUN, "Check the groups, show which would be added, changed and removed, and change nothing"),
     ];
     let apply =

@@ -13,7 +13,7 @@ use tracing::info;
 
 use super::history::History;
 use super::service::{GroupsService, refused};
-use super::sets::{GroupSets, sets_in};
+use super::sets::{GroupSets, is_backup, sets_in};
 use super::{MAX_TEXT, compute, file};
 
 /// The longest time that `apply` waits until this node uses the groups that the cluster has agreed
@@ -41,7 +41,7 @@ impl GroupsService {
         } else {
             self.ask_databases(self.to_check(&own.groups, &wanted)).await?
         };
-        for _ in 0..if wanted.set.is_some() { ATTEMPTS } else { 1 } {
+        for _ in 0..if replaces_all(&wanted) { 1 } else { ATTEMPTS } {
             // A rollback of all groups must not undo a change that has arrived during the check.
             let is_on_latest = wanted.set.is_some() || wanted.restores.is_none();
             let base = if is_on_latest { member.state() } else { Arc::clone(&state) };
@@ -218,15 +218,12 @@ impl Change {
                 GroupSets { groups: configured, sets: sets_in(text) }
             }
             Some(text) => GroupSets::parse(text)
-                .or_else(|all| if wanted.set.is_none() { Ok(GroupSets::default()) } else { Err(diagnostics(all)) })?,
+                .or_else(|all| if replaces_all(wanted) || sets_in(text).is_empty() && wanted.set.is_none() { Ok(GroupSets::default()) } else { Err(diagnostics(all)) })?,
             None => GroupSets { groups: configured, ..GroupSets::default() },
         };
-        let after = match &wanted.set {
-            Some(set) => merged(&before, set, own, wanted.restores.is_some())?,
-            None => own.clone(),
-        };
+        let after = if replaces_all(wanted) { own.clone() } else { merged(&before, own, wanted)? };
         let text = after.to_text();
-        if wanted.set.is_some() && text.len() > MAX_TEXT {
+        if !replaces_all(wanted) && text.len() > MAX_TEXT {
             let problem = format!("all sets together would have {} bytes, and the limit is {MAX_TEXT}", text.len());
             return Err(refused(&problem, "remove the sets that no service uses"));
         }
@@ -239,6 +236,11 @@ impl Change {
         };
         Ok(Change { before, after, text, applied })
     }
+}
+
+/// True for a backup, and for a rollback without a set.
+fn replaces_all(wanted: &ApplyGroups) -> bool {
+    wanted.set.is_none() && (is_backup(&wanted.text) || wanted.restores.is_some())
 }
 
 /// The groups of the file, or of the version that a rollback restores.
@@ -304,14 +306,19 @@ fn restored(state: &ClusterState, version: u64, wanted: &ApplyGroups) -> Result<
 }
 
 fn nothing_left(reason: &str, wanted: &ApplyGroups) -> GroupsError {
-    let of_set = wanted.set.as_ref().map(|set| format!(" of the set {set:?}")).unwrap_or_default();
+    let of_set = match &wanted.set {
+        Some(set) => format!(" of the set {set:?}"),
+        None if replaces_all(wanted) => String::new(),
+        None => " without a set".to_owned(),
+    };
     refused(&format!("{reason}, so all groups{of_set} would be removed"), "pass --allow-empty if that is meant")
 }
 
-/// All groups, with `own` as those of the set.
-fn merged(before: &GroupSets, set: &str, own: &GroupSets, is_rollback: bool) -> Result<GroupSets, GroupsError> {
+/// All groups, with `own` in the place of those that the request replaces.
+fn merged(before: &GroupSets, own: &GroupSets, wanted: &ApplyGroups) -> Result<GroupSets, GroupsError> {
+    let set = wanted.set.as_deref();
     let mut after = before.with(set, own.groups.clone()).map_err(|(problem, hint)| refused(&problem, hint))?;
-    if is_rollback {
+    if let Some(set) = set.filter(|_| wanted.restores.is_some()) {
         after.sets.remove(set);
         after.sets.extend(own.sets.get(set).map(|names| (set.to_owned(), names.clone())));
     }

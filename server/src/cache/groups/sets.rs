@@ -51,13 +51,16 @@ impl GroupSets {
     }
 
     /// The same groups, with `new` in the place of the set's. The set takes over equal groups
-    /// without a set.
+    /// without a set. For `None`, `new` replaces the groups that are in no set.
     ///
     /// # Errors
     /// A problem and a hint, when one of `new` would change a group that is not the set's alone.
-    pub(super) fn with(&self, set: &str, mut new: Vec<GroupConfig>) -> Result<GroupSets, (String, &'static str)> {
+    pub(super) fn with(&self, set: Option<&str>, mut new: Vec<GroupConfig>) -> Result<GroupSets, (String, &'static str)> {
         let (mut sets, names) = (self.sets.clone(), BTreeSet::from_iter(new.iter().map(|group| group.name.clone())));
-        let former = sets.remove(set).unwrap_or_default();
+        let former = match set {
+            Some(set) => sets.remove(set).unwrap_or_default(),
+            None => self.groups.iter().map(|old| old.name.clone()).filter(|name| owners(&sets, name).next().is_none()).collect(),
+        };
         let stays =
             |name: &String| owners(&sets, name).next().is_some() || !former.contains(name) && !names.contains(name);
         let wanted: HashMap<String, String> = new.iter().map(|group| (group.name.clone(), group.to_toml())).collect();
@@ -95,7 +98,7 @@ impl GroupSets {
         }
         let place = place.unwrap_or(groups.len());
         groups.splice(place..place, new);
-        sets.extend((!names.is_empty()).then(|| (set.to_owned(), names)));
+        sets.extend(set.filter(|_| !names.is_empty()).map(|set| (set.to_owned(), names)));
         Ok(GroupSets { groups, sets })
     }
 }
@@ -103,6 +106,16 @@ impl GroupSets {
 /// The sets in a result of [`GroupSets::to_text`].
 pub(super) fn sets_in(text: &str) -> Sets {
     text.lines().next().and_then(|line| serde_json::from_str(line.strip_prefix(HEAD)?).ok()).unwrap_or_default()
+}
+
+/// A result of [`GroupSets::to_text`] as a text that replaces the groups of all sets.
+pub(crate) fn as_backup(text: &str) -> String {
+    if is_backup(text) { text.to_owned() } else { format!("{HEAD}{{}}\n{text}") }
+}
+
+/// True if the text lists the sets, which a groups file does not.
+pub(super) fn is_backup(text: &str) -> bool {
+    text.lines().next().and_then(|line| serde_json::from_str::<Sets>(line.strip_prefix(HEAD)?).ok()).is_some()
 }
 
 /// The sets that have a group.

@@ -134,7 +134,9 @@ impl Findings {
             Silence::Down => (Level::Error, "is down", "Start it again, or remove it with `forebay cluster remove`"),
             Silence::Unreachable => (Level::Error, "does not answer", "Check its process, its CPU and its peer port"),
             Silence::Busy => (Level::Error, "is busy with a long script", "Wait for it, or send `SCRIPT KILL`"),
-            Silence::Refused => (Level::Warning, "refuses this console", "Give all processes the same `--cluster-secret`"),
+            Silence::Refused => {
+                (Level::Warning, "refuses this console", "Give all processes the same `--cluster-secret`")
+            }
             Silence::EarlierRelease => {
                 (Level::Warning, "runs an earlier release", "Upgrade it to see its metrics here")
             }

@@ -4,14 +4,14 @@
 //! files, the log, and signals. Sockets, threads, store, settings and figures are separate for each
 //! node.
 
-use std::sync::LazyLock;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use forebay_cluster::peer::ClusterSecrets;
 use forebay_cluster::topology::address;
 use forebay_cluster::{SLOT_COUNT, slot_of};
-use forebay_cluster::peer::ClusterSecrets;
 use forebay_origin::Diagnostic;
 use futures_util::FutureExt;
 use futures_util::future::{join_all, select_all};

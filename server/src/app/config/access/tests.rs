@@ -60,7 +60,9 @@ fn every_secret_has_a_setting_for_a_file_that_the_same_tasks_read() {
 
 #[test]
 fn a_secret_is_read_from_a_file_as_editors_save_it() {
-    for text in ["pass word", "pass word\n", "pass word\r\n", "\u{feff}pass word\r\n\r\n", "pass word \r", " pass word\t\n  \n"] {
+    for text in
+        ["pass word", "pass word\n", "pass word\r\n", "\u{feff}pass word\r\n\r\n", "pass word \r", " pass word\t\n  \n"]
+    {
         let saved = file(text);
         let read = config(&[], &[("FOREBAY_REQUIREPASS_FILE", path(&saved))]);
         assert_eq!(read.requirepass.as_deref(), Some("pass word"), "{text:?}");
