@@ -129,12 +129,15 @@ async function keysAndValuesStayText() {
 async function changes() {
   await visit(page, "changes");
   await sql(`INSERT INTO notes VALUES ($$${HTML}$$, '')`);
+  await redis.call("FOREBAY.SYNC");
+  await redis.get(`note:${HTML}`);
+  await sql(`UPDATE notes SET body = 'new' WHERE id = $$${HTML}$$`);
   await sql("UPDATE products SET stock = 99 WHERE id IN (1, 2, 777)");
   await sql("TRUNCATE reviews");
-  await shows(row("Commits", "public.products"), "product:777");
+  await shows(row("Commits", "public.products"), "3 keys");
   await shows(cell(row("Commits", "public.products"), "Invalidated"), /^2$/);
   await shows(cell(row("Commits", "public.products"), "Delay"), /\d .?s/);
-  await shows(row("Commits", "public.notes"), HTML);
+  await shows(row("Commits", "public.notes").first(), HTML);
   await shows(row("Commits", "public.reviews"), "all of reviews");
   await visit(page, "groups");
   await shows(cell(row("Groups", "product").first(), "Invalidated"), /^2$/);

@@ -7,6 +7,7 @@
 mod api;
 mod changes;
 mod console;
+mod cross_site;
 mod health;
 mod hosts;
 mod parsed_reply;
@@ -21,7 +22,7 @@ use std::thread::JoinHandle;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use forebay_cluster::Listener;
@@ -91,10 +92,16 @@ impl Thread {
 /// Health checks need no password, except for `/ready?full`. The other routes need it if one is
 /// set.
 fn api_router(engine: &Arc<Engine>) -> Router {
-    let guarded = console::routes()
+    let login = from_fn_with_state(Arc::clone(engine), password::require);
+    // Another site's request is refused first, so that it opens no dialog for a login.
+    let data = console::views()
         .route("/api", get(api::get).put(api::put).delete(api::delete))
         .route("/api/changes", get(changes::get))
-        .route_layer(from_fn_with_state(Arc::clone(engine), password::require))
+        .route_layer(login.clone())
+        .route_layer(from_fn(cross_site::refuse));
+    let guarded = console::pages()
+        .route_layer(login)
+        .merge(data)
         .route_layer(from_fn_with_state(Arc::clone(engine), hosts::require));
     health_router(engine).merge(guarded).with_state(Arc::clone(engine))
 }

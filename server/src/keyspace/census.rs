@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
-use forebay_origin::{Groups, JsonText};
+use forebay_origin::{Groups, JsonText, is_query_key};
 use forebay_store::{SlotCursor, VisitedEntry};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -135,7 +135,8 @@ fn count(census: &mut Census, groups: Option<&Groups>, entry: VisitedEntry<'_>) 
         cached.bytes += bytes;
     }
     let rank = census.largest.partition_point(|large| large.bytes >= bytes);
-    if let Some(kind) = kind.filter(|_| rank < LARGEST) {
+    // The key of a query's result has the query's parameters.
+    if let Some(kind) = kind.filter(|_| rank < LARGEST && !is_query_key(entry.key())) {
         let (db, key, kind) = (entry.db(), JsonText::key(entry.key()), kind.as_str().to_owned());
         census.largest.insert(rank, LargeKey { db, key, slot: census.slot, kind, bytes });
         census.largest.truncate(LARGEST);

@@ -112,6 +112,35 @@ fn white_space_in_a_password_file_is_not_part_of_the_password() {
 }
 
 #[test]
+fn a_page_of_another_site_causes_no_load() {
+    let group = "[[group]]\nname = 'g'\nkey = 'g:{id}'\nload = 'SELECT $1'\nas = 'string'\n";
+    let node = Forebay::start(ForebayOptions::in_front_of("sqlite://g.db?mode=rwc", group)).expect("a node");
+    let browser = "Host: localhost:9999\r\nUser-Agent: Mozilla/5.0\r\nAccept-Language: en";
+    let answer = |path: &str, header: &str| status(node.ports().http, path, &format!("{browser}\r\n{header}"));
+    let paths = ["/api?key=g:1", "/api/console/key?key=g:1&load=1", "/api/changes?group=g"];
+    for foreign in [
+        "Sec-Fetch-Site: cross-site",
+        "Sec-Fetch-Site: same-site",
+        "Origin: http://other.test",
+        "Origin: null",
+        "Referer: http://localhost:3000/page",
+        "Accept: image/*",
+    ] {
+        assert_eq!(paths.map(|path| answer(path, foreign)), [403; 3], "{foreign}");
+        assert_eq!(answer("/", foreign), 200, "a link to the console works");
+    }
+    assert_eq!(node.connect().figure("forebay", "loads"), 0);
+    for own in [
+        "Sec-Fetch-Site: same-origin",
+        "Sec-Fetch-Site: none",
+        "Referer: http://localhost:9999/",
+        "X-Requested-With: a",
+    ] {
+        assert_eq!([answer(paths[0], own), answer(paths[1], own)], [200; 2], "{own}");
+    }
+}
+
+#[test]
 fn foreign_host_names_are_refused_on_the_loopback_interface_or_with_a_list() {
     let answers = |node: &Forebay, path: &str| {
         ["evil.test", "cache.test:80", "localhost"]

@@ -201,6 +201,26 @@ fn the_api_and_the_console_show_a_user_only_its_keys() {
 }
 
 #[test]
+fn a_view_shows_nothing_that_its_users_commands_would_not() {
+    let node = start("");
+    let mut root = node.connect();
+    root.run_all(["HSET cart item hidden", "SET name v"].map(str::to_owned));
+    for user in ["getter on >p ~* +info +get +forebay.explain", "lister on >p ~* +info +scan"] {
+        assert_eq!(root.command(&format!("ACL SETUSER {user}")), Reply::ok());
+    }
+    let view = |login: &str, view: &str| get(&node, login, &format!("/api/console/{view}"));
+    assert!(eventually(TIMEOUT, || view(":", "trouble").body.contains("cart")));
+    for login in ["getter:p", "lister:p"] {
+        let trouble = view(login, "trouble");
+        assert!(trouble.status == 200 && !trouble.body.contains("cart"), "{login}: {trouble:?}");
+    }
+    let views = ["key?key=name", "key?key=cart", "key?key=name&db=1", "cluster"];
+    assert_eq!(views.map(|name| view("getter:p", name).status), [200, 403, 403, 403]);
+    assert_eq!(views.map(|name| view(":", name).status), [200; 4]);
+    assert_eq!(get(&node, "lister:p", "/ready?full").status, 403);
+}
+
+#[test]
 fn a_stream_of_changes_ends_when_its_user_loses_the_channel() {
     let database = tempfile::NamedTempFile::new().expect("a file");
     let group = "[[group]]\nname = 'g'\nkey = 'g:{id}'\nload = 'SELECT $1'\nas = 'string'\n";

@@ -122,3 +122,29 @@ fn the_command_line_and_the_console_list_hits_and_reasons() {
         assert!(shown.contains(NAME) && shown.contains(clock) && shown.contains("now()"), "{shown}");
     }
 }
+
+#[test]
+fn the_console_shows_neither_unread_keys_nor_the_parameters_of_queries() {
+    let group = "[[group]]\nname = 'session'\nkey = 'session:{token}'\nas = 'string'\n\
+                 load = 'SELECT body FROM sessions WHERE token = $1'\ninvalidated_by = ['sessions(token)']\n";
+    let sessions =
+        "CREATE TABLE sessions (token text PRIMARY KEY, body text); INSERT INTO sessions VALUES ('read', '')";
+    let mut store = Store::on(&format!("{SCHEMA}{sessions}"), group, &["--queries"]);
+    let address = loopback(store.server.ports().http);
+    let view = |login: &str, name: &str| {
+        http::request_as(address, login, "GET", &format!("/api/console/{name}"), "").expect("a response").body
+    };
+    store.client.await_rows("SELECT id FROM users WHERE name = $1", r#"["private"]"#);
+    store.client.command("SET large value");
+    assert!(eventually(Store::TIMEOUT, || view(":", "trouble").contains(r#""key":"large""#)));
+    assert!(!view(":", "trouble").contains("private"), "{}", view(":", "trouble"));
+
+    store.commit("INSERT INTO sessions VALUES ('unread', '')");
+    store.get("session:read");
+    store.commit("UPDATE sessions SET body = 'new' WHERE token = 'read'");
+    assert!(eventually(Store::TIMEOUT, || view(":", "changes").contains("session:read")), "{}", view(":", "changes"));
+    assert!(!view(":", "changes").contains("unread"), "{}", view(":", "changes"));
+    store.client.command("ACL SETUSER watcher on >p +info");
+    let changes = view("watcher:p", "changes");
+    assert!(changes.contains(r#""removed":1"#) && !changes.contains("session"), "{changes}");
+}

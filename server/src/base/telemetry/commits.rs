@@ -36,7 +36,7 @@ pub struct AppliedCommit {
     pub at_ms: UnixMillis,
     pub transaction: Option<u64>,
     pub tables: Vec<String>,
-    /// Examples of the changed keys.
+    /// Examples of the changed keys that had an entry.
     pub keys: Vec<JsonText>,
     pub changed: u64,
     /// The changed keys that had an entry.
@@ -80,8 +80,11 @@ impl CommitLog {
 }
 
 impl AppliedCommit {
+    /// Names examples only if all keys had an entry, because owners report only their number. A key
+    /// that no client has read may be a secret, such as a session token.
     pub fn add_keys(&mut self, keys: &[Bytes], removed: u64) {
-        let room = NAMED_KEYS_OF_BATCH.min(NAMED_KEYS - self.keys.len());
+        let were_cached = removed >= keys.len() as u64;
+        let room = if were_cached { NAMED_KEYS_OF_BATCH.min(NAMED_KEYS - self.keys.len()) } else { 0 };
         self.keys.extend(
             keys.iter().filter(|key| !forebay_origin::is_query_key(key)).take(room).map(|key| JsonText::key(key)),
         );
@@ -99,7 +102,7 @@ mod tests {
         for (groups, keys_of_group, named) in [(4, 1, 4), (2, 50, 6), (20, 50, 12)] {
             let (mut commit, keys) = (AppliedCommit::default(), vec![Bytes::from_static(b"key"); keys_of_group]);
             for _ in 0..groups {
-                commit.add_keys(&keys, 0);
+                commit.add_keys(&keys, keys_of_group as u64);
             }
             assert_eq!((commit.keys.len(), commit.changed as usize), (named, groups * keys_of_group));
         }

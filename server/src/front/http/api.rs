@@ -14,6 +14,7 @@
 //! | 400 | the request has no key, an invalid `sync`, or an incomplete body |
 //! | 401 | the login is missing or wrong |
 //! | 403 | the `Host` is not allowed, or the user may not call the command |
+//! | 403 | a page of another site has sent the request |
 //! | 408 | the body did not arrive in time |
 //! | 409 | the value is neither a string nor a hash |
 //! | 413 | the body is larger than `proto-max-bulk-len` |
@@ -44,7 +45,7 @@ use super::parsed_reply::{Fields, ParsedReply};
 use super::serve::Connection;
 use crate::cache::freshness::watermark;
 use crate::command::acl::screen;
-use crate::command::call::permission::DISABLED;
+use crate::command::call::permission::{self, DISABLED};
 use crate::command::session;
 use crate::command::session::Session;
 use crate::command::table::Table;
@@ -171,9 +172,12 @@ pub(super) fn permit(engine: &Engine, connection: &Connection, request: &[&[u8]]
     }
 }
 
-/// True if the user may see any key, for example in the errors of the database.
+/// True if the user may GET any key, and so may see the errors of the database, which quote keys and
+/// values.
 pub(super) fn reads_all_keys(engine: &Engine, connection: &Connection) -> bool {
-    engine.node().users.user_of(connection.account.as_deref()).as_ref().is_some_and(|user| user.reads_all_keys())
+    let request: &[&[u8]] = &[b"GET", b""];
+    let (args, session) = (Args::from(request), session(engine, connection));
+    Table::get().named(args).is_ok_and(|get| permission::reads_all_keys(engine.node(), &session, get, args))
 }
 
 /// The response to a user that may not see the node's state as text, which quotes such errors.

@@ -40,12 +40,12 @@ const FILES: &[(&str, &str, &str)] = files! {
         "value.mjs";
 };
 
-pub(super) fn routes() -> Router<Arc<Engine>> {
-    Router::new()
-        .route("/", get(page))
-        .route("/console/{name}", get(file))
-        .route("/api/console/{view}", get(views::get))
-        .route_layer(map_response(with_policies))
+pub(super) fn pages() -> Router<Arc<Engine>> {
+    Router::new().route("/", get(page)).route("/console/{name}", get(file)).route_layer(map_response(with_policies))
+}
+
+pub(super) fn views() -> Router<Arc<Engine>> {
+    Router::new().route("/api/console/{view}", get(views::get)).route_layer(map_response(with_policies))
 }
 
 async fn page(State(engine): State<Arc<Engine>>, connection: Extension<Connection>, headers: HeaderMap) -> Response {

@@ -42,11 +42,24 @@ impl ChangesView {
         view
     }
 
-    /// Removes the keys, and the reasons for gaps, which may quote keys.
     pub fn hide_keys(&mut self) {
         for commit in &mut self.commits {
             commit.keys.clear();
+        }
+    }
+
+    /// Removes the reasons for gaps, which may quote keys and values.
+    pub fn hide_gaps(&mut self) {
+        for commit in &mut self.commits {
             commit.gap = commit.gap.take().map(|_| super::HIDDEN.to_owned());
+        }
+    }
+
+    /// Removes the names of tables and groups.
+    pub fn hide_tables(&mut self) {
+        for commit in &mut self.commits {
+            commit.tables.clear();
+            commit.whole_groups.clear();
         }
     }
 

@@ -86,6 +86,13 @@ impl TroubleView {
         self.slow.clear();
     }
 
+    /// Removes the keys that only SCAN would show.
+    pub fn hide_key_lists(&mut self) {
+        self.hot_keys.clear();
+        self.large_keys.clear();
+        self.dead_letters.clear();
+    }
+
     /// Removes all lists that name keys, and the errors, which may quote keys and values.
     pub fn hide_keys(&mut self) {
         let TroubleView { coverage, error_replies, silent, .. } = std::mem::take(self);

@@ -37,9 +37,23 @@ pub(super) async fn look(request: &ViewRequest<'_>) -> Result<Bytes, Refusal> {
         run(request, &[b"EXISTS", &key]).await?;
     }
     match run(request, &[b"FOREBAY.PEEK", &key]).await? {
-        ParsedReply::Value(json) => Ok(json),
+        ParsedReply::Value(json) => permit_value(request, &key, &json).map(|()| json),
         other => Err(api::refusal(other)),
     }
+}
+
+/// Refuses a collection unless the user may call the command that reads it.
+fn permit_value(request: &ViewRequest<'_>, key: &[u8], peeked: &[u8]) -> Result<(), Refusal> {
+    let peeked: serde_json::Value = serde_json::from_slice(peeked).unwrap_or_default();
+    let (command, range): (&str, &[&[u8]]) = match peeked["explain"]["type"].as_str() {
+        Some("hash") => ("hgetall", &[]),
+        Some("list") => ("lrange", &[b"0", b"-1"]),
+        Some("set") => ("smembers", &[]),
+        Some("zset") => ("zrange", &[b"0", b"-1"]),
+        Some("stream") => ("xrange", &[b"-", b"+"]),
+        _ => return Ok(()),
+    };
+    request.require(command).and_then(|()| request.permit(&[&[command.as_bytes(), key], range].concat()))
 }
 
 /// The next cached keys that have a prefix, belong to a group, and may be read by the user.
@@ -91,6 +105,9 @@ async fn run(request: &ViewRequest<'_>, arguments: &[&[u8]]) -> Result<ParsedRep
     let databases = request.engine.node().identity.databases;
     if session.db >= databases {
         return Err((StatusCode::BAD_REQUEST, format!("`db` must be below {databases}")));
+    }
+    if session.db != 0 {
+        request.require("select").and_then(|()| request.permit(&[b"SELECT", session.db.to_string().as_bytes()]))?;
     }
     match api::run_in(request.engine, session, arguments).await {
         error @ ParsedReply::Error(_) => Err(api::refusal(error)),

@@ -56,6 +56,7 @@ impl ViewRequest<'_> {
         };
         let node = self.engine.node();
         let hides_keys = !api::reads_all_keys(self.engine, self.connection);
+        let hides_names = hides_keys || !self.allows("scan", &[b"SCAN", b"0"]);
         if matches!(view, "overview" | "changes" | "cluster" | "trouble") {
             self.permit(&[b"INFO"])?;
         }
@@ -81,16 +82,27 @@ impl ViewRequest<'_> {
             "changes" => {
                 let mut changes = ChangesView::gather(node).await;
                 if hides_keys {
+                    changes.hide_gaps();
+                }
+                if hides_names {
                     changes.hide_keys();
+                }
+                if !self.allows("forebay.groups", &[b"FOREBAY.GROUPS"]) {
+                    changes.hide_tables();
                 }
                 json(&changes)
             }
-            "cluster" => json(&ClusterView::of(node)),
+            "cluster" => {
+                self.permit(&[b"CLUSTER", b"NODES"])?;
+                json(&ClusterView::of(node))
+            }
             "trouble" => {
                 let mut trouble = TroubleView::gather(node).await;
-                let session = api::session(self.engine, self.connection);
-                if self.require("slowlog|get").is_err() || !api::permits(self.engine, &session, &[b"SLOWLOG", b"GET"]) {
+                if !self.allows("slowlog|get", &[b"SLOWLOG", b"GET"]) {
                     trouble.hide_slow_log();
+                }
+                if hides_names {
+                    trouble.hide_key_lists();
                 }
                 if hides_keys {
                     trouble.hide_keys();
@@ -113,6 +125,11 @@ impl ViewRequest<'_> {
     /// Refuses a view that would show the reply to a request that the user may not send.
     pub(super) fn permit(&self, request: &[&[u8]]) -> Result<(), Refusal> {
         api::permit(self.engine, self.connection, request)
+    }
+
+    /// True if the user may send the request, and its command is not disabled.
+    fn allows(&self, command: &str, request: &[&[u8]]) -> bool {
+        self.require(command).is_ok() && api::permits(self.engine, &api::session(self.engine, self.connection), request)
     }
 
     /// Refuses a view that would show the reply of a disabled command.

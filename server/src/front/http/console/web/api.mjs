@@ -67,7 +67,9 @@ export async function get(view, query = "") {
   // Relative to the page, for proxies. The page's own URL may have a password, which fetch refuses.
   const url = new URL(`api/console/${view}?${query}`, location.origin + location.pathname);
   try {
-    const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    // The header shows that no other site has sent the request.
+    const headers = { "X-Requested-With": "console" };
+    const response = await fetch(url, { headers, signal: AbortSignal.timeout(TIMEOUT_MS) });
     return response.ok ? await response.json() : new Error((await response.text()).trim() || response.statusText);
   } catch {
     return new Error(`${location.host} does not answer`);

@@ -56,7 +56,8 @@ function keys({ keys, changed, whole_groups }) {
   return h(
     "span.list",
     keys.map((key) => keyLink(key)),
-    changed > keys.length && h("span", `and ${count(changed - keys.length)} more`),
+    changed > keys.length &&
+      h("span", keys.length > 0 ? `and ${count(changed - keys.length)} more` : plural(changed, "key")),
     whole_groups.map((group) => h("span", "all of ", groupLink(group))),
   );
 }
