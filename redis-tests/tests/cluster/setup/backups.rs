@@ -68,7 +68,8 @@ fn a_new_cluster_gets_the_keys_functions_users_and_sets_of_a_backup() {
     assert_eq!(client.command("FCALL answer 0"), Reply::Integer(42));
     assert_eq!(client.command("GET thing:1"), Reply::bulk("hat"));
     assert_eq!(client.command("CONFIG GET notify-keyspace-events").items().expect("a pair")[1], Reply::bulk("xE"));
-    assert!(new.forebay(0, &["groups", "list"]).expect("a list").contains("shop"));
+    new.forebay(0, &["groups", "list"]).expect_err("the restored users protect the peer port, too");
+    assert!(new.forebay(0, &["groups", "list", "--requirepass", "secret"]).expect("a list").contains("shop"));
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn failed_logins_are_counted_each_time_and_logged_once() {
     let mut command = forebay_command();
     command.args(["cluster", "status", "--node", &peer, "--cluster-secret", "guessed-guessed-guessed"]);
     let refused = String::from_utf8(command.output().expect("it runs").stderr).expect("text");
-    assert!(refused.contains("have different secrets"), "{refused}");
+    assert!(refused.contains("does not prove the cluster's secret"), "{refused}");
     let mut command = forebay_command();
     command.args(["cluster", "rebalance", "--node", &peer, "--requirepass", "guessed"]);
     assert!(!command.output().expect("it runs").status.success());
