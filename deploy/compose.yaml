@@ -29,7 +29,6 @@ x-node: &node
     FOREBAY_OTHER_CLUSTER_SECRET: ${FOREBAY_OTHER_CLUSTER_SECRET:-}
     # Clients on the host cannot reach the containers' addresses, so a node must not name the other nodes to them.
     FOREBAY_ANNOUNCE_ALONE: "true"
-    FOREBAY_SAVE: ${FOREBAY_SAVE:-60s}
     # yes logs each write, so that a crash of all nodes loses at most two seconds.
     FOREBAY_APPENDONLY: ${FOREBAY_APPENDONLY:-}
     FOREBAY_APPENDFSYNC: ${FOREBAY_APPENDFSYNC:-}

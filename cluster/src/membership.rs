@@ -100,7 +100,7 @@ pub struct MembershipConfig {
     pub placement: Placement,
     /// The number of nodes that must have a write. If a slot has fewer because a member is down,
     /// the leader gives the member's slots to other nodes at once.
-    pub min_acks: u8,
+    pub min_acks: crate::state::MinAcks,
     /// Set if the node gives up its cluster, and forms a new one alone.
     pub succession: Option<Succession>,
     pub access: Access,

@@ -19,7 +19,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use forebay_cluster::peer::arrivals::Arrivals;
 use forebay_cluster::{Release, SLOT_COUNT, Topology};
-use forebay_store::{EvictionPolicy, Key, Keyspace, Store, UnixMillis};
+use forebay_store::{EvictionPolicy, EvictionScope, Key, Keyspace, Store, UnixMillis};
 use tokio::sync::watch;
 
 use crate::base::clock::Clock;
@@ -82,11 +82,20 @@ impl Core {
         self.member().is_none_or(LocalMember::is_ready) && self.topology.load().here().is_some()
     }
 
-    /// The eviction policy that INFO and CONFIG GET report. Without a memory limit, nothing is
+    /// The eviction policy that INFO and CONFIG GET report. Without `maxmemory`, no client's key is
     /// evicted, so the default is `noeviction` then. Queue and cache libraries check this.
     pub fn reported_policy(&self) -> EvictionPolicy {
-        let is_unset = self.settings.memory_budget().is_none() && !self.settings.is_policy_chosen.load(Relaxed);
+        let is_unset = self.settings.is_limit_automatic.load(Relaxed) && !self.settings.is_policy_chosen.load(Relaxed);
         if is_unset { EvictionPolicy::NoEviction } else { self.store.settings().policy() }
+    }
+
+    /// All entries that this node may evict.
+    pub fn eviction_limit(&self) -> EvictionScope {
+        if self.settings.is_limit_automatic.load(Relaxed) {
+            EvictionScope::Loaded
+        } else {
+            self.store.settings().policy().scope()
+        }
     }
 
     /// True if this node may serve its slots. False when its lease has ended, because other nodes

@@ -31,6 +31,9 @@ pub mod levels {
     /// A learned query can have a role, settings and result formats, as those of the Postgres port
     /// do.
     pub const POSTGRES_PORT: Release = Release::new(0, 16);
+    /// Writes wait for a replica by default. Until then, a leader of an earlier release may be slow to
+    /// replace the replicas that they wait for.
+    pub const TWO_ACKS: Release = Release::new(0, 16);
 }
 
 impl Release {

@@ -61,7 +61,7 @@ impl LocalNode {
             let no_calls_for = raft_node.grants.lock().no_calls_for(&state, &voters, now);
             match no_calls_for {
                 None => {
-                    let changes = raft_node.grants.lock().due_changes(&state, self.min_acks, now);
+                    let changes = raft_node.grants.lock().due_changes(&state, self.min_acks.in_cluster(&state), now);
                     changes.into_iter().for_each(|change| self.propose_as_leader(change));
                 }
                 // Voters that have restarted are silent, too, until they may join after `down_after`.
@@ -78,7 +78,8 @@ impl LocalNode {
             }
             // A member that was lost early, so that writes can go on, may be back soon. Until then,
             // the cluster keeps its number of votes.
-            let may_return = |number| self.min_acks > 1 && !raft_node.grants.lock().is_long_lost(number, now);
+            let min_acks = self.min_acks.in_cluster(&state);
+            let may_return = |number| min_acks > 1 && !raft_node.grants.lock().is_long_lost(number, now);
             if !is_changing.load(Ordering::Relaxed)
                 && let Some((members, retain)) = next_change(&raft_node.metrics(), &state, &may_return)
             {

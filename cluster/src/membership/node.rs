@@ -37,7 +37,7 @@ pub(super) struct LocalNode {
     pub(super) copies: u8,
     pub(super) placement: Placement,
     /// See [`MembershipConfig`](super::MembershipConfig) for these two.
-    pub(super) min_acks: u8,
+    pub(super) min_acks: crate::state::MinAcks,
     pub(super) succession: Option<super::Succession>,
     pub(super) recovery_requested: tokio::sync::Notify,
     /// Notified when this node sends or receives a heartbeat or log entries.

@@ -107,7 +107,7 @@ impl NodeSetup {
             bootstrap_expect: expect,
             copies: 2,
             placement: Default::default(),
-            min_acks: 1,
+            min_acks: crate::state::MinAcks::Exactly(1),
             succession: None,
             access: Access::default(),
             timing: self.timing,

@@ -224,7 +224,7 @@ variable "preset" {
 }
 
 variable "maxmemory_policy" {
-  description = "The eviction policy. By default allkeys-lrfu, and with the preset noeviction, which evicts only loaded rows."
+  description = "The eviction policy. By default volatile-lrfu, and with the preset noeviction, which evicts only loaded rows."
   type        = string
   default     = ""
 
@@ -246,7 +246,7 @@ variable "append_only" {
 }
 
 variable "settings" {
-  description = "More variables of docs/settings.md for the nodes, such as { FOREBAY_MIN_ACKS = \"2\" }."
+  description = "More variables of docs/settings.md for the nodes, such as { FOREBAY_COPIES = \"2\" }."
   type        = map(string)
   default     = {}
 
@@ -267,7 +267,7 @@ variable "settings" {
 }
 
 variable "frontend_settings" {
-  description = "More variables of docs/settings.md for the frontends, such as { FOREBAY_ON_UNSURE = \"disconnect\" }."
+  description = "More variables of docs/settings.md for the frontends, such as { FOREBAY_ON_UNSURE = \"error\" }."
   type        = map(string)
   default     = {}
 

@@ -23,14 +23,12 @@ origin:
 # The text of a groups file: --set-file groups=groups.toml
 groups: ""
 
-# Settings by their keys in the configuration file, such as `tables: all` or `min_acks: 2`.
+# Settings by their keys in the configuration file, such as `tables: all` or `copies: 2`.
 settings:
   # For a new cluster. An application that was written for one Redis server needs single-server.
   preset: none
-  # Keep it at about 80 % of resources.limits.memory.
-  maxmemory: 800mb
-  # The interval of snapshots, or "off". Each volume needs room for two of them.
-  save: 60s
+  # By default, the limit is 80 % of resources.limits.memory, and only rows are evicted. With this setting, keys with a TTL are, too.
+  # maxmemory: 800mb
   # For queues and sessions: also log each write, so that a crash of all pods loses at most two seconds.
   # appendonly: true
 

@@ -108,7 +108,7 @@ impl Plan {
             "{seeds}--bootstrap-expect {nodes} --copies {copies} --min-acks {min_acks} --replica-reads {replica_reads} \
              --placement {} {} {} {} {}",
             if self.is_together { "together" } else { "spread" },
-            if self.saves { "--save 5s" } else { "" },
+            if self.saves { "--save 5s" } else { "--save off" },
             self.appendfsync.map(|fsync| format!("--appendonly yes --appendfsync {fsync}")).unwrap_or_default(),
             if self.compacts { "--auto-aof-rewrite-min-size 16kb" } else { "" },
             if self.gives_up_copies { "--last-copy-wait 0s" } else { "" }

@@ -42,7 +42,15 @@ pub struct ClusterOptions {
     pub has_join_flags: bool,
     /// If false, the audit adds nothing to the queries that a test counts, unless `--audit-interval` turns it on.
     pub has_audit: bool,
+    /// If false, the nodes have the settings [`PLAIN_CACHE`], unless the test chooses others. A preset
+    /// replaces all but the first.
+    pub has_defaults: bool,
 }
+
+/// The settings that hide the least: no snapshot or replica makes up for a lost write, and a client is
+/// told of an unknown result.
+const PLAIN_CACHE: [(&str, &str); 3] =
+    [("FOREBAY_SAVE", "off"), ("FOREBAY_MIN_ACKS", "1"), ("FOREBAY_ON_UNSURE", "error")];
 
 impl Default for ClusterOptions {
     fn default() -> Self {
@@ -54,6 +62,7 @@ impl Default for ClusterOptions {
             has_link_proxies: false,
             has_join_flags: true,
             has_audit: true,
+            has_defaults: false,
         }
     }
 }
@@ -62,6 +71,16 @@ impl ClusterOptions {
     /// Three nodes with these further arguments, separated by spaces.
     pub fn with(args: &str) -> Self {
         Self { args: args.split_whitespace().map(str::to_owned).collect(), ..Self::default() }
+    }
+
+    /// Three nodes with default settings.
+    pub fn with_defaults() -> Self {
+        Self { has_defaults: true, ..Self::default() }
+    }
+
+    fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
+        let has_preset = self.args.iter().chain(&self.config).any(|text| text.contains("single-server"));
+        PLAIN_CACHE.into_iter().filter(move |(name, _)| !self.has_defaults && (!has_preset || *name == "FOREBAY_SAVE"))
     }
 
     /// Adds an origin and the groups that read through to it. The load timeout is long, because the
@@ -132,6 +151,7 @@ impl Cluster {
         let arguments = self.arguments(number, &directory);
         command.args(arguments).current_dir(&directory).stdin(Stdio::null());
         command.envs((!self.options.has_audit).then_some(("FOREBAY_AUDIT_INTERVAL", "off")));
+        command.envs(self.options.variables());
         command.envs(long_node_timeout().map(|timeout| ("FOREBAY_NODE_TIMEOUT", timeout)));
         let address = self.network.address(number);
         let advertised = self.advertised(number);
@@ -152,6 +172,7 @@ impl Cluster {
         let address = self.network.address(place);
         let mut command = self.network.command(place, &forebay_binary());
         command.args(["frontend", "--bind", &address.to_string()]).current_dir(&directory).stdin(Stdio::null());
+        command.envs(self.options.variables().filter(|(name, _)| *name == "FOREBAY_ON_UNSURE"));
         for (flag, port) in [("--port", PORTS.resp), ("--http-port", PORTS.http), ("--metrics-port", PORTS.metrics)] {
             command.args([flag, &port.to_string()]);
         }

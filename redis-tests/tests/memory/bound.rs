@@ -229,7 +229,9 @@ fn key(n: usize) -> String {
 
 fn start(limit: Option<u64>) -> Forebay {
     let mut options = ForebayOptions { alone: true, ..ForebayOptions::default() };
-    options.args.extend(limit.iter().flat_map(|limit| ["--maxmemory".to_owned(), limit.to_string()]));
+    options.args.extend(
+        limit.iter().flat_map(|limit| [format!("--maxmemory={limit}"), "--maxmemory-policy=allkeys-lrfu".to_owned()]),
+    );
     options.args.extend(["--threads", "1"].map(str::to_owned));
     Forebay::start(options).unwrap_or_else(|error| panic!("{error}"))
 }

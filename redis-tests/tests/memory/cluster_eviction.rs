@@ -37,7 +37,7 @@ fn read_aside(client: &mut Connection, keys: &[String], value: &str) -> usize {
 fn start(nodes: &[(&str, u32)]) -> Cluster {
     let mut cluster = Cluster::prepare(ClusterOptions { nodes: nodes.len(), ..ClusterOptions::default() });
     for (node, (limit, weight)) in cluster.nodes.iter_mut().zip(nodes) {
-        node.add_args(&["--maxmemory", limit, "--weight", &weight.to_string()]);
+        node.add_args(&["--maxmemory", limit, "--maxmemory-policy", "allkeys-lrfu", "--weight", &weight.to_string()]);
         node.start();
     }
     cluster.await_settled();
@@ -207,7 +207,7 @@ fn run_mixed_application(policy: &str) {
 #[test]
 #[ignore = "takes minutes: make show-eviction"]
 fn a_mixed_application_loses_no_job_under_the_default_policy() {
-    run_mixed_application("allkeys-lrfu");
+    run_mixed_application("volatile-lrfu");
 }
 
 #[test]

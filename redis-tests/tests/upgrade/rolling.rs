@@ -33,7 +33,7 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
         ..LoadOptions::default()
     };
     let origin = OriginDatabase::start(&options);
-    let mut cluster = prepare(ClusterOptions::default().in_front_of(&origin.database.url(), GROUPS));
+    let mut cluster = prepare(ClusterOptions::with_defaults().in_front_of(&origin.database.url(), GROUPS));
     cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     origin.warm(&mut cluster.nodes[0].connect());

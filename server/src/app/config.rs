@@ -134,7 +134,7 @@ pub struct Config {
     pub debug_commands: DebugCommands,
     pub preset: Preset,
     /// `None` for the default.
-    pub on_unsure: Option<OnUnsure>,
+    pub on_unsure: OnUnsure,
     /// The full names of the commands that clients may not call.
     pub disabled_commands: Vec<&'static str>,
     /// The host names of `--http-host`.
@@ -312,7 +312,7 @@ impl Config {
             insecure,
             debug_commands: reader.value("enable-debug-command", parse::debug_commands),
             preset: reader.preset,
-            on_unsure: reader.optional("on-unsure", parse::on_unsure),
+            on_unsure: reader.value("on-unsure", parse::on_unsure),
             disabled_commands: reader.all("disable-commands", disabled::commands).concat(),
             http_hosts: reader.all("http-host", parse::host),
             grace: reader.value("grace", parse::time),

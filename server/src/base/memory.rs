@@ -8,6 +8,10 @@
 #[cfg(test)]
 pub mod weighing;
 
+mod capacity;
+
+pub use capacity::limit_for;
+
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ffi::c_void;

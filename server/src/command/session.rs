@@ -303,7 +303,7 @@ impl Session {
     /// replicas accepts no writes, so reads need not wait until a new replica is filled.
     #[inline(always)]
     pub(crate) fn await_earlier_changes(&mut self, member: &LocalMember, keys: &[Key<'_>], by_all: bool) {
-        if member.min_acks > 1 || by_all {
+        if member.replication.needed_replicas() > 0 || by_all {
             let unacknowledged = &mut self.replicated.get_or_insert_default().unacknowledged;
             unacknowledged.by_all |= by_all;
             let see = if by_all { Replication::seen } else { Replication::seen_unless_safe };
@@ -320,7 +320,7 @@ impl Session {
     /// `--min-acks` above 1, or with `by_all`, the next replies wait for the replicas.
     pub(crate) fn wrote_here(&mut self, member: &LocalMember, recorded: &Recorded, by_all: bool) {
         let replicated = self.replicated.get_or_insert_default();
-        if member.min_acks > 1 || by_all {
+        if member.replication.needed_replicas() > 0 || by_all {
             replicated.unacknowledged.recorded.absorb(recorded);
         }
         replicated.unacknowledged.disks |= recorded.awaits_disk;

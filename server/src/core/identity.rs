@@ -34,8 +34,7 @@ pub struct Identity {
     /// The value of `--enable-debug-command`.
     pub debug_commands: DebugCommands,
     pub preset: Preset,
-    /// `None` for the default. See [`super::Core::on_unsure`].
-    pub on_unsure: Option<OnUnsure>,
+    pub on_unsure: OnUnsure,
     /// The files with damaged content that the data directory had after the start.
     pub damaged_files: usize,
 }

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use crossbeam_utils::atomic::AtomicCell;
 use forebay_cluster::membership::{Membership, NodeLease, Watcher};
 use forebay_cluster::peer::Peers;
+use forebay_cluster::state::MinAcks;
 use forebay_cluster::state::{Applied, StateChange};
 use forebay_cluster::{ClusterState, Release};
 use tokio::sync::watch;
@@ -57,9 +58,7 @@ pub struct LocalMember {
     pub health: health::Health,
     /// The time for which this node may serve its slots.
     pub lease: Arc<NodeLease>,
-    /// `--min-acks`: the number of nodes, including the owner, that must have a write before it is
-    /// acknowledged.
-    pub min_acks: u8,
+    pub min_acks: MinAcks,
     pub settings: settings::MemberSettings,
     /// Runs Raft and renews the lease.
     pub(crate) _raft_thread: RuntimeThread,

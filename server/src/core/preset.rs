@@ -3,25 +3,14 @@
 use forebay_cluster::state::Member;
 use forebay_cluster::{ClusterState, MemberStatus};
 use forebay_store::EvictionPolicy;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::Core;
-use super::identity::{OnUnsure, Preset};
+use super::identity::Preset;
 use super::member::Cluster;
-use super::member::settings::{ON_UNSURE, PRESET};
+use super::member::settings::PRESET;
 
 impl Core {
-    /// A frontend without its own choice follows the nodes that have the preset.
-    pub fn on_unsure(&self) -> OnUnsure {
-        let of_nodes = || {
-            let states = self.cluster.as_ref().filter(|_| self.is_frontend())?.state();
-            let state = states.borrow();
-            let wanted = [(PRESET, Preset::SingleServer.name()), (ON_UNSURE, OnUnsure::Disconnect.name())];
-            let disconnects = |number| wanted.iter().all(|(name, value)| state.setting(number, name) == Some(value));
-            state.members().any(|member| disconnects(member.number)).then_some(OnUnsure::Disconnect)
-        };
-        self.identity.on_unsure.or_else(of_nodes).unwrap_or(OnUnsure::Error)
-    }
-
     /// True if the open port answers as a server without cluster mode.
     pub fn is_single_server(&self) -> bool {
         self.topology.load().is_together() || self.cluster.is_none() && self.identity.preset == Preset::SingleServer
@@ -36,8 +25,13 @@ impl Core {
         self.cluster.as_ref().is_some_and(has_preset)
     }
 
-    /// The end of the error `OOM`. The user of the preset has not chosen its policy by name.
+    /// The end of the error `OOM`, for a user who has not chosen the limit or the policy.
     pub fn memory_hint(&self) -> Option<&'static str> {
+        if self.settings.is_limit_automatic.load(Relaxed) {
+            return Some(
+                " Without --maxmemory, the limit follows from the container or the machine, and only loaded rows are evicted",
+            );
+        }
         let is_of_preset =
             self.identity.preset == Preset::SingleServer && self.reported_policy() == EvictionPolicy::NoEviction;
         is_of_preset.then_some(

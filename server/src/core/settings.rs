@@ -28,6 +28,8 @@ pub struct Settings {
     /// from the system than it hands out. See [`crate::keyspace::upkeep`].
     pub withheld: AtomicU64,
     pub lowering: LoweredLimit,
+    /// True while no user has set a limit, so that `maxmemory` follows from the container or the machine.
+    pub is_limit_automatic: AtomicBool,
     /// False while the eviction policy is the default, because no user has set one.
     pub is_policy_chosen: AtomicBool,
     pub maxclients: AtomicUsize,
@@ -146,6 +148,7 @@ mod defaults {
     pub(super) const BUSY_MILLIS: u64 = 5_000;
     pub(super) const SLOW_ENTRIES: usize = 128;
     pub(super) const DENIAL_ENTRIES: usize = 128;
+    pub(super) const UNPACKED_VALUES: u64 = 8_000;
     pub(super) const TRACKED_KEYS: usize = 1_000_000;
     pub(super) const PERCENTILES: [f64; 3] = [50.0, 99.0, 99.9];
 }
@@ -190,6 +193,7 @@ impl Default for Settings {
             maxmemory: AtomicU64::new(0),
             withheld: AtomicU64::new(0),
             lowering: LoweredLimit::default(),
+            is_limit_automatic: AtomicBool::new(true),
             is_policy_chosen: AtomicBool::new(false),
             maxclients: AtomicUsize::new(defaults::MAXCLIENTS),
             requirepass: Arc::default(),
@@ -206,7 +210,7 @@ impl Default for Settings {
             slowlog_log_slower_than: AtomicI64::new(defaults::SLOW_MICROS),
             slowlog_max_len: AtomicUsize::new(defaults::SLOW_ENTRIES),
             busy_reply_threshold: AtomicU64::new(defaults::BUSY_MILLIS),
-            lua_unpack_limit: AtomicU64::new(0),
+            lua_unpack_limit: AtomicU64::new(defaults::UNPACKED_VALUES),
             scripts_may_debug: AtomicBool::new(false),
             latency_monitor_threshold: AtomicU64::new(0),
             latency_tracking: AtomicBool::new(true),

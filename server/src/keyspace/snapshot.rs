@@ -8,6 +8,7 @@
 //! | [`load`] | decides which slots come from the file |
 //! | `reader` | reads them |
 //! | `names` | chooses the loaded keys that a restart loads again |
+//! | `only_copy` | keeps a single node from starting without its data |
 //! | `space` | watches the room on the disk |
 //!
 //! With `appendonly`, the [log](crate::replication::aof) continues the snapshot, and each save compacts it.
@@ -40,6 +41,7 @@
 mod head;
 pub mod load;
 mod names;
+mod only_copy;
 mod reader;
 pub mod restore;
 pub mod save;
@@ -87,8 +89,8 @@ pub struct Snapshots {
     log: Option<Arc<AppendOnlyLog>>,
     /// The room on the data directory's disk, as it was measured last.
     pub disk_space: Mutex<Option<DiskSpace>>,
-    /// `--save`.
-    pub interval: Option<Duration>,
+    /// `--save`, or the value of `CONFIG SET save`.
+    interval: watch::Sender<Option<Duration>>,
     /// `--restore-wait`.
     restore_wait: Duration,
     /// The head of the file. `None` if there is no file that can be read.
@@ -191,7 +193,7 @@ impl Snapshots {
             path: directory.map(|directory| directory.join(FILE)),
             log,
             disk_space: Mutex::default(),
-            interval,
+            interval: watch::Sender::new(interval),
             restore_wait,
             file: Mutex::default(),
             in_use: Mutex::default(),
@@ -207,6 +209,17 @@ impl Snapshots {
             names: Mutex::default(),
             reserved_copies: Mutex::default(),
         }
+    }
+
+    /// The time between two saves. `None` if the node saves only on request.
+    pub fn interval(&self) -> Option<Duration> {
+        *self.interval.borrow()
+    }
+
+    /// Also turns the save at the shutdown on or off.
+    pub fn set_interval(&self, interval: Option<Duration>) {
+        self.saves_at_the_end.store(interval.is_some(), Relaxed);
+        self.interval.send_replace(interval);
     }
 
     /// Asks for a save that begins after this call, and returns the number of the request.
@@ -293,7 +306,7 @@ impl Snapshots {
             return Err(format!("MISCONF Errors writing to the AOF file: {reason}"));
         }
         let (status, stops) = (self.status.borrow(), self.core.settings.stops_writes_if_unsaved.load(Relaxed));
-        let Some(reason) = status.error.as_ref().filter(|_| stops && self.interval.is_some()) else { return Ok(()) };
+        let Some(reason) = status.error.as_ref().filter(|_| stops && self.interval().is_some()) else { return Ok(()) };
         Err(format!("MISCONF stop-writes-on-bgsave-error refuses writes until a snapshot is saved: {reason}"))
     }
 
@@ -336,6 +349,9 @@ impl Snapshots {
 /// The file's name in the data directory. It is not `dump.rdb`, because the directory may be shared
 /// with a Redis server.
 pub const FILE: &str = "snapshot.rdb";
+
+/// The suffix of the file which records that no other node has the snapshot's keys.
+pub const ONLY_COPY: &str = "required";
 
 /// The suffix of a file that the cluster has not used, but that may still have wanted keys.
 pub const UNUSED: &str = "unused";

@@ -30,7 +30,7 @@ pub struct Upkeep {
     tracking: Arc<Tracking>,
     cache: Arc<Cache>,
     pub compactions: compaction::Compactions,
-    evictions: eviction::Evictions,
+    pub evictions: eviction::Evictions,
     buffers_cut_at: Mutex<UnixMillis>,
     /// Notified when an entry will expire soon.
     expiry_due: Notify,

@@ -232,6 +232,13 @@ impl Replication {
         recorded.note_sent(slot, &self.log(slot).lock());
     }
 
+    /// True if enough replicas have the slot's records. Call it under the lock of the slot's shard.
+    #[inline]
+    pub fn is_known_safe(&self, slot: u16) -> bool {
+        let needed = self.needed_replicas();
+        needed == 0 || self.log(slot).lock_unless_held_by(needed).is_none()
+    }
+
     /// As [`Self::seen`], but adds nothing if enough replicas have the slot's records, or if too
     /// few are in sync for any write.
     pub fn seen_unless_safe(&self, slot: u16, recorded: &mut Recorded) {

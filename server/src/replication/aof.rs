@@ -120,10 +120,10 @@ impl AppendOnlyLog {
     }
 
     /// Checks the segments of a snapshot of `base_size` bytes, and continues them. Returns true if they
-    /// were damaged. Blocks.
-    pub fn recover(&self, first: u64, base_size: u64) -> bool {
+    /// were damaged, and then calls `on_damage` before it changes them. Blocks.
+    pub fn recover(&self, first: u64, base_size: u64, on_damage: impl FnOnce()) -> bool {
         let mut slots = SlotSet::new();
-        let recovered = segments::recover(&self.directory, first, |frame| {
+        let recovered = segments::recover(&self.directory, first, on_damage, |frame| {
             slots.extend(whole_records(frame).filter_map(Record::slot_of_begin));
         });
         *self.files.lock() = SegmentWriter::new(&self.directory, recovered.end);

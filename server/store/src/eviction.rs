@@ -173,11 +173,10 @@ pub enum EvictionPolicy {
     /// The least frequently or the least recently used entry. The store simulates both rules on a
     /// sample of the keys, and applies the rule that has had more hits lately. Persistent keys are
     /// spared while there are enough others ([`crate::Store::eviction_scope`]).
-    #[default]
     AllKeysLrfu,
-    /// As [`Self::AllKeysLrfu`], among the expendable entries. But the rules are not
-    /// simulated, so the rule that applied when the policy was set stays. A node starts with the
-    /// rule of the least frequently used entry.
+    /// As [`Self::AllKeysLrfu`], among the loaded entries. When none is left, among the keys with a
+    /// deadline.
+    #[default]
     VolatileLrfu,
 }
 
@@ -278,14 +277,10 @@ impl EvictionPolicy {
         with_algorithm!(self, outranks(newcomer, lowest_scored, context))
     }
 
-    /// True if new entries begin on probation and evicted ones are remembered.
+    /// True if new entries begin on probation, evicted ones are remembered, and a [`Trial`] decides
+    /// between two rules.
     fn uses_probation(self) -> bool {
         matches!(self, EvictionPolicy::AllKeysLrfu | EvictionPolicy::VolatileLrfu)
-    }
-
-    /// True if the policy has two rules, and a [`Trial`] decides which one applies.
-    fn has_trial(self) -> bool {
-        self == EvictionPolicy::AllKeysLrfu
     }
 
     pub(crate) fn idle_seconds(self, access: u32, now: UnixMillis) -> Option<u64> {

@@ -121,7 +121,7 @@ mod faults {
 
 /// Three nodes with the preset, and a frontend without it.
 fn start() -> Cluster {
-    let mut cluster = Cluster::prepare(ClusterOptions::default());
+    let mut cluster = Cluster::prepare(ClusterOptions::with_defaults());
     for node in &mut cluster.nodes {
         node.add_args(&["--preset", "single-server"]);
         node.start();

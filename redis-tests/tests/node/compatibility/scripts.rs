@@ -134,16 +134,16 @@ fn commands_of_a_script_have_their_own_events() {
 }
 
 #[test]
-fn unpack_has_the_limit_of_redis_only_on_request() {
+fn unpack_has_the_limit_of_redis_by_default() {
     let node = start(&["--threads", "1"]);
     let unpack = |count: i64| {
         let script = "local t = {} for i = 1, tonumber(ARGV[1]) do t[i] = i end return select('#', unpack(t))";
         node.connect().command(&format!("EVAL \"{script}\" 0 {count}"))
     };
-    assert_eq!(unpack(20_000), Reply::Integer(20_000));
-    assert_eq!(node.connect().command("CONFIG SET lua-unpack-limit 8000"), Reply::ok());
     assert_eq!(unpack(7999), Reply::Integer(7999));
     assert!(unpack(8000).words().contains("too many results to unpack"));
+    assert_eq!(node.connect().command("CONFIG SET lua-unpack-limit 0"), Reply::ok());
+    assert_eq!(unpack(20_000), Reply::Integer(20_000));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::forebay_command;
 use tempfile::TempDir;
 
-use super::snapshots::{await_persistence, contents, fill, shut_down};
+use super::snapshots::{assert_refused, await_persistence, contents, fill, give_up_the_keys, shut_down};
 
 const ALWAYS: &str = "--appendonly yes --appendfsync always";
 
@@ -129,6 +129,8 @@ fn a_torn_end_is_cut_off_and_damage_is_reported_and_kept() {
     let at = content.windows(6).position(|window| window == b"second").unwrap();
     content[at] ^= 1;
     fs::write(&segment, &content).unwrap();
+    assert_refused(&data, ALWAYS, "the append-only log is damaged");
+    give_up_the_keys(&data);
     let node = start(data.path(), ALWAYS);
     assert_eq!(["DBSIZE", "EXISTS first"].map(|it| node.connect().command(it)), [Reply::Integer(1), Reply::Integer(1)]);
     assert!(node.output().contains("the append-only log is damaged"), "{}", node.output());
@@ -151,7 +153,7 @@ fn a_log_that_exceeds_a_smaller_memory_limit_is_kept() {
     let node = start(data.path(), &format!("{ALWAYS} --auto-aof-rewrite-percentage 0"));
     node.connect().run_all((0..500).map(|key| format!("SET {key} {value}")));
     drop(node);
-    let node = start(data.path(), &format!("{ALWAYS} --maxmemory 32mb"));
+    let node = start(data.path(), &format!("{ALWAYS} --maxmemory 32mb --maxmemory-policy allkeys-lrfu"));
     let mut client = node.connect();
     assert!(eventually(TIMEOUT, || client.figure("stats", "evicted_keys") > 0));
     assert_eq!(client.command("SAVE"), Reply::ok());
@@ -172,7 +174,10 @@ fn a_snapshot_and_log_that_were_set_aside_are_loaded_under_their_old_names() {
     let node = start(data.path(), ALWAYS);
     run(&mut node.connect(), "SET saved 1; SAVE; SET logged 2; SELECT 9; SET far 3");
     drop(node);
-    let node = start(data.path(), &format!("{ALWAYS} --databases 4"));
+    let with_fewer_databases = format!("{ALWAYS} --databases 4");
+    assert_refused(&data, &with_fewer_databases, "--databases is 4");
+    give_up_the_keys(&data);
+    let node = start(data.path(), &with_fewer_databases);
     assert_eq!(run(&mut node.connect(), "DBSIZE; SET meanwhile 4"), [Reply::Integer(0), Reply::ok()]);
     assert!(node.output().contains("and its log as appendonly.log.*.unused"), "{}", node.output());
     shut_down(node, &["SHUTDOWN", "NOSAVE"]);
@@ -202,9 +207,7 @@ fn a_node_warns_of_settings_that_keep_no_writes() {
     run(&mut start(data.path(), ALWAYS).connect(), "SET key old");
     let node = start(data.path(), "--appendfsync always");
     assert_eq!(node.connect().command("GET key"), Reply::bulk("old"));
-    for warning in ["no write is synced", "Their old keys return"] {
-        assert!(node.output().contains(warning), "{}", node.output());
-    }
+    assert!(node.output().contains("no write is synced"), "{}", node.output());
 }
 
 #[test]

@@ -98,10 +98,12 @@ fn a_restart_has_the_keys_of_the_last_save() {
         assert_eq!(node.connect().command(&format!("SET key {value}")), Reply::ok());
         node
     };
-    shut_down(node_with("off-by-default", ""), &["SHUTDOWN"]);
+    shut_down(node_with("off", "--save off"), &["SHUTDOWN"]);
     assert!(!file(&data).exists());
+    shut_down(node_with("by-default", ""), &["SHUTDOWN"]);
+    assert_eq!(value_after_restart(), Reply::bulk("by-default"));
 
-    let node = node_with("saved", "");
+    let node = node_with("saved", "--save off");
     assert_eq!(node.connect().command("SAVE"), Reply::ok());
     assert_eq!(node.connect().figure("persistence", "rdb_changes_since_last_save"), 0);
     node.connect().command("SET key later");
@@ -127,7 +129,7 @@ fn a_restart_has_the_keys_of_the_last_save() {
     drop(node);
     assert_eq!(value_after_restart(), Reply::bulk("whole"));
 
-    shut_down(node_with("at-the-end", ""), &["SHUTDOWN", "SAVE"]);
+    shut_down(node_with("at-the-end", "--save off"), &["SHUTDOWN", "SAVE"]);
     assert_eq!(value_after_restart(), Reply::bulk("at-the-end"));
 
     let node = node_with("at-the-interval", "--save 20ms");
@@ -137,7 +139,50 @@ fn a_restart_has_the_keys_of_the_last_save() {
 }
 
 #[test]
-fn a_file_that_cannot_be_used_is_kept_aside_and_none_of_its_keys_is_served() {
+fn the_keys_of_a_snapshot_do_not_return_after_a_run_that_saves_nothing() {
+    for args in ["--save off", "--save off --peer-port off"] {
+        let data = TempDir::new().unwrap();
+        let node = start(data.path(), "");
+        assert_eq!(node.connect().command("SET key old"), Reply::ok());
+        shut_down(node, &["SHUTDOWN"]);
+        let node = start(data.path(), args);
+        assert_eq!(node.connect().command("GETDEL key"), Reply::bulk("old"));
+        assert!(eventually(TIMEOUT, || !file(&data).exists()), "{}", node.output());
+        shut_down(node, &["SHUTDOWN"]);
+        assert_eq!(start(data.path(), "").connect().command("DBSIZE"), Reply::Integer(0));
+    }
+}
+
+#[test]
+fn config_set_save_turns_snapshots_on_and_off() {
+    let data = TempDir::new().unwrap();
+    let node = start(data.path(), "--save off");
+    let mut client = node.connect();
+    client.run_all(["SET key saved", "CONFIG SET save \"3600 5 1 1\""].map(str::to_owned));
+    await_persistence(&node, "rdb_saves", 1);
+    drop(node);
+    let node = start(data.path(), "");
+    let mut client = node.connect();
+    assert_eq!(client.command("GET key"), Reply::bulk("saved"));
+    assert_eq!(client.command("CONFIG SET save \"\""), Reply::ok());
+    assert!(eventually(TIMEOUT, || !file(&data).exists()));
+    assert!(client.command("CONFIG SET shutdown-on-sigterm save").is_error("ERR"));
+    shut_down(node, &["SHUTDOWN"]);
+    assert!(!file(&data).exists());
+}
+
+pub(super) fn assert_refused(data: &TempDir, args: &str, problem: &str) {
+    let mut node = start(data.path(), args);
+    let (has_ended, log) = (node.has_ended(), node.output());
+    assert!(has_ended && log.contains(problem) && log.contains("snapshot.rdb.required"), "{log}");
+}
+
+pub(super) fn give_up_the_keys(data: &TempDir) {
+    fs::remove_file(data.path().join("snapshot.rdb.required")).unwrap();
+}
+
+#[test]
+fn a_single_node_starts_without_its_keys_only_on_request() {
     let data = TempDir::new().unwrap();
     let node = start(data.path(), "--save 1h");
     fill(&mut node.connect());
@@ -155,7 +200,10 @@ fn a_file_that_cannot_be_used_is_kept_aside_and_none_of_its_keys_is_served() {
     ];
     for (count, (bytes, args, problem)) in (1..).zip(cases) {
         fs::write(file(&data), &bytes).unwrap();
-        let node = start(data.path(), &format!("--save 1h {args}"));
+        assert_refused(&data, args, problem);
+        assert!(fs::read(file(&data)).unwrap() == bytes);
+        give_up_the_keys(&data);
+        let node = start(data.path(), args);
         let (mut client, log) = (node.connect(), node.output());
         assert_eq!(client.command("DBSIZE"), Reply::Integer(0), "{log}");
         assert_eq!(client.figure("all", "damaged_files"), count, "{log}");
@@ -165,7 +213,12 @@ fn a_file_that_cannot_be_used_is_kept_aside_and_none_of_its_keys_is_served() {
             .unwrap_or_else(|| panic!("{log}"));
         let aside = line.split("kept as ").nth(1).and_then(|rest| rest.split(". ").next()).unwrap();
         assert!(fs::read(aside).unwrap() == bytes);
+        shut_down(node, &["SHUTDOWN"]);
     }
+    fs::remove_file(file(&data)).unwrap();
+    assert_refused(&data, "", "snapshot.rdb is missing");
+    fs::write(file(&data), &good).unwrap();
+    assert_eq!(start(data.path(), "").connect().command("GET number"), Reply::bulk("12345"));
 }
 
 #[test]
@@ -245,7 +298,7 @@ fn a_snapshot_that_exceeds_a_smaller_memory_limit_is_kept() {
     let node = start(data.path(), "--save 1h");
     assert_eq!(node.connect().command("DEBUG POPULATE 500 key 100000"), Reply::ok());
     shut_down(node, &["SHUTDOWN"]);
-    let node = start(data.path(), "--save 1h --maxmemory 32mb");
+    let node = start(data.path(), "--maxmemory 32mb --maxmemory-policy allkeys-lrfu");
     let mut client = node.connect();
     assert!(eventually(TIMEOUT, || client.figure("stats", "evicted_keys") > 0));
     assert!(node.output().contains("the snapshot has more data than --maxmemory allows"), "{}", node.output());

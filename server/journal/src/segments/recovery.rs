@@ -22,8 +22,9 @@ pub struct Recovered {
 }
 
 /// Checks the log that begins with the segment `first`, and calls `visit` with the content of each
-/// valid frame. That includes the frames behind the last commit point.
-pub fn recover(directory: &Path, first: u64, mut visit: impl FnMut(&[u8])) -> Recovered {
+/// valid frame. That includes the frames behind the last commit point. `on_damage` is called before a
+/// damaged log is changed.
+pub fn recover(directory: &Path, first: u64, on_damage: impl FnOnce(), mut visit: impl FnMut(&[u8])) -> Recovered {
     let (mut valid, mut end) = (None::<LogOffset>, None);
     for segment in first.. {
         let continues = |length_before| valid.is_none_or(|valid| valid.length == length_before);
@@ -39,6 +40,9 @@ pub fn recover(directory: &Path, first: u64, mut visit: impl FnMut(&[u8])) -> Re
     let (mut length_mark, level) = LengthMark::open(&directory.join(FILE));
     let was_damaged =
         was_synced_beyond(directory, valid.unwrap_or(LogOffset { segment: first, length: 0 }), first, level);
+    if was_damaged {
+        on_damage();
+    }
     let cut = cut(directory, first, end, was_damaged, &mut length_mark);
     if let Err(error) = &cut {
         error!("the end of the append-only log cannot be removed, so a snapshot will replace the log: {error}");

@@ -17,7 +17,8 @@ fn log() -> (TempDir, SegmentWriter) {
 
 /// The content after a start, and true if the start has found damage.
 fn recovered(directory: &TempDir) -> (String, bool) {
-    let (Recovered { end, was_damaged, is_cut }, mut content) = (recover(directory.path(), FIRST, |_| {}), Vec::new());
+    let (Recovered { end, was_damaged, is_cut }, mut content) =
+        (recover(directory.path(), FIRST, || {}, |_| {}), Vec::new());
     assert!(is_cut);
     if let Some(end) = end {
         read(directory.path(), FIRST, end, |frame| io::Write::write_all(&mut content, frame)).unwrap();
@@ -39,7 +40,7 @@ fn a_torn_end_is_cut_off_and_the_log_continues() {
         writer.append(FIRST + 1, false, &[b"e", b"ee"], true).unwrap();
         change(&directory, FIRST + 1, |content| content.truncate(content.len() - lost));
         assert_eq!(recovered(&directory), ("abcd".to_owned(), false));
-        let mut writer = SegmentWriter::new(directory.path(), recover(directory.path(), FIRST, |_| {}).end);
+        let mut writer = SegmentWriter::new(directory.path(), recover(directory.path(), FIRST, || {}, |_| {}).end);
         writer.append(FIRST + 2, false, &[b"f"], true).unwrap();
         assert_eq!(recovered(&directory), ("abcdf".to_owned(), false));
     }
@@ -92,6 +93,6 @@ fn frames_behind_a_gap_count_only_for_a_later_snapshot() {
     writer.append(FIRST + 2, true, &[b"e"], true).unwrap();
     writer.sync().unwrap();
     assert_eq!((writer.end(FIRST), writer.end(FIRST + 2).map(|end| end.segment)), (before, Some(FIRST + 2)));
-    assert_eq!(recover(directory.path(), FIRST + 2, |_| {}).end, writer.end(FIRST + 2));
+    assert_eq!(recover(directory.path(), FIRST + 2, || {}, |_| {}).end, writer.end(FIRST + 2));
     assert_eq!(recovered(&directory), ("abcd".to_owned(), false));
 }

@@ -14,8 +14,8 @@ use crate::base::beat;
 use crate::cache::groups::foreign;
 use crate::core::member::LocalMember;
 use crate::core::member::settings::{
-    APPEND_FSYNC, APPEND_ONLY, DATABASES, GROUPS, KEYS, LAST_COPY_WAIT, MIN_ACKS, ON_UNSURE, ORIGIN, POLICY, PRESET,
-    REMOVE_AFTER, SEEN_LOSSES, TABLES, UNSET,
+    APPEND_FSYNC, APPEND_ONLY, DATABASES, GROUPS, KEYS, LAST_COPY_WAIT, MIN_ACKS, ORIGIN, POLICY, PRESET, REMOVE_AFTER,
+    SEEN_LOSSES, TABLES, UNSET,
 };
 use crate::node::Node;
 
@@ -64,11 +64,10 @@ pub(super) async fn announce(node: &Node, state: &ClusterState, number: NodeNumb
     true
 }
 
-fn own_settings(node: &Node, here: &LocalMember, state: &ClusterState) -> [(&'static str, String); 15] {
+fn own_settings(node: &Node, here: &LocalMember, state: &ClusterState) -> [(&'static str, String); 14] {
     [
         (PRESET, node.identity.preset.name().to_owned()),
-        (ON_UNSURE, node.on_unsure().name().to_owned()),
-        (MIN_ACKS, here.min_acks.to_string()),
+        (MIN_ACKS, here.min_acks.in_cluster(state).to_string()),
         (APPEND_ONLY, if node.snapshots.active_log().is_some() { "yes" } else { "no" }.to_owned()),
         (APPEND_FSYNC, node.settings.log.fsync.load().as_str().to_owned()),
         (POLICY, node.reported_policy().to_string()),

@@ -70,7 +70,7 @@ pub async fn follow(
         acl::agreed::follow(&node, &state, number.is_some());
         if let Some(member) = node.member() {
             member.follow_level(&state);
-            let needed = usize::from(member.min_acks).min(state.wanted_copies());
+            let needed = usize::from(member.min_acks.in_cluster(&state)).min(state.wanted_copies());
             replication.needed_replicas.store(needed.saturating_sub(1), Relaxed);
         }
         match number {

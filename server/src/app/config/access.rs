@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use forebay_cluster::membership::log_has_other_members;
 use forebay_cluster::peer::ClusterSecrets;
+use forebay_cluster::state::MinAcks;
 use forebay_cluster::{Access, PeerTls, PeerTlsError, PeerTlsFiles};
 use forebay_origin::Diagnostic;
 
@@ -169,7 +170,10 @@ impl Config {
     }
 
     fn risk_of_one_ack(&self) -> Option<Diagnostic> {
-        let member = self.role.member().filter(|member| member.min_acks == 1 && member.copies > 1)?;
+        let member = self.role.member().filter(|member| match member.min_acks {
+            MinAcks::Auto => member.copies == 2,
+            MinAcks::Exactly(acks) => acks == 1 && member.copies > 1,
+        })?;
         let syncs_always = self.appendonly && self.parameters.iter().any(|it| it.is("appendfsync", "always"));
         let problem = "a failover can still lose an acknowledged write, because only the owner's disk must have it";
         (member.has_seeds() && syncs_always).then(|| Diagnostic::unplaced("--appendfsync", problem, "set --min-acks 2"))

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use forebay_cluster::discovery::Discovery;
 use forebay_cluster::membership::Timing;
+use forebay_cluster::state::MinAcks;
 use forebay_cluster::state::Placement;
 
 use super::reader::{BadValue, SettingsReader};
@@ -55,7 +56,7 @@ pub struct ClusterConfig {
     /// How a new cluster places its slots.
     pub placement: Placement,
     /// Replicas that must have a write before it is acknowledged, the owner's included.
-    pub min_acks: u8,
+    pub min_acks: MinAcks,
     /// The silence after which a node is declared down.
     pub node_timeout: Duration,
     /// How long lost slots wait for the memory of a node that is down.
@@ -129,7 +130,7 @@ impl ClusterConfig {
             bootstrap_expect: reader.value("bootstrap-expect", parse::at_least_one),
             copies: reader.value("copies", parse::copies),
             placement: reader.value("placement", parse::placement),
-            min_acks: reader.value("min-acks", parse::copies),
+            min_acks: reader.value("min-acks", min_acks),
             node_timeout: reader.value("node-timeout", node_timeout),
             last_copy_wait: reader.value("last-copy-wait", parse::time),
             remove_after: reader.optional("remove-after", parse::time),
@@ -137,13 +138,18 @@ impl ClusterConfig {
             tables: reader.optional("tables", |text| Ok(text.to_owned())),
             weight: reader.value("weight", parse::weight),
         };
-        if reader.is_of_preset("min-acks") {
-            config.min_acks = config.min_acks.min(config.copies);
-        } else if config.min_acks > config.copies {
-            let ClusterConfig { copies, min_acks, .. } = config;
-            let problem =
-                format!("a write needs acknowledgements from {min_acks} replicas, but an entry has only {copies}");
-            reader.refuse("min-acks", BadValue::new(problem, "write a number up to that of --copies"));
+        if let MinAcks::Exactly(acks) = config.min_acks
+            && acks > config.copies
+        {
+            if reader.is_of_preset("min-acks") {
+                config.min_acks = MinAcks::Exactly(config.copies);
+            } else {
+                let problem = format!(
+                    "a write needs acknowledgements from {acks} replicas, but an entry has only {}",
+                    config.copies
+                );
+                reader.refuse("min-acks", BadValue::new(problem, "write a number up to that of --copies"));
+            }
         }
         let has_seeds = config.has_seeds();
         if config.bootstrap_expect > 1 && !has_seeds {
@@ -163,6 +169,10 @@ impl ClusterConfig {
         }
         peer_port.map(|_| config)
     }
+}
+
+fn min_acks(text: &str) -> Result<MinAcks, BadValue> {
+    if text == "auto" { Ok(MinAcks::Auto) } else { parse::copies(text).map(MinAcks::Exactly) }
 }
 
 fn node_timeout(text: &str) -> Result<Duration, BadValue> {

@@ -30,8 +30,8 @@ pub(super) static PARAMETERS: &[Setting] = &[
     of_data(
         "lua-unpack-limit",
         "COUNT",
-        "0",
-        "The most values of unpack in a script; 8000 as in Redis, or 0 for a million",
+        "8000",
+        "The most values of unpack in a script, by default as in Redis; 0 for a million",
     ),
     of_data("stop-writes-on-bgsave-error", "BOOL", "no", "Refuse commands that add data while periodic saves fail"),
     of_log("appendfsync", "WHEN", "everysec", "When the append-only log is synced: always, everysec or no"),

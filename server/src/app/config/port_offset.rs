@@ -37,7 +37,9 @@ impl SettingsReader<'_> {
     pub(super) fn save_interval(&mut self) -> Option<std::time::Duration> {
         let interval = self.value("save", parse::save_interval)?;
         if self.data_dir().is_none() {
-            self.refuse("save", BadValue::new("snapshots need a data directory", "set --data-dir, or --save off"));
+            if self.optional("save", parse::text).is_some() {
+                self.refuse("save", BadValue::new("snapshots need a data directory", "set --data-dir, or --save off"));
+            }
             return None;
         }
         Some(interval)

@@ -5,13 +5,8 @@ use super::reader::BadValue;
 use crate::core::identity::Preset;
 
 /// The defaults for an application that was written for one Redis server.
-const SINGLE_SERVER: [(&str, &str); 5] = [
-    ("placement", "together"),
-    ("min-acks", "2"),
-    ("on-unsure", "disconnect"),
-    ("maxmemory-policy", "noeviction"),
-    ("lua-unpack-limit", "8000"),
-];
+const SINGLE_SERVER: [(&str, &str); 3] =
+    [("placement", "together"), ("min-acks", "2"), ("maxmemory-policy", "noeviction")];
 
 pub(super) fn parse(text: &str) -> Result<Preset, BadValue> {
     parse::choice(text, &[Preset::None, Preset::SingleServer].map(|preset| (preset.name(), preset)))
@@ -27,7 +22,7 @@ pub(super) fn value(preset: Preset, setting: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use forebay_cluster::state::Placement;
+    use forebay_cluster::state::{MinAcks, Placement};
     use forebay_store::EvictionPolicy;
 
     use crate::app::config::tests::{config, diagnostics};
@@ -39,13 +34,16 @@ mod tests {
             config.role.member().map(|member| (member.placement, member.min_acks, config.maxmemory_policy)).unwrap()
         };
         let (preset, policy) = ("--preset=single-server", Some(EvictionPolicy::NoEviction));
-        assert_eq!(chosen(&["--preset=none"], &[("FOREBAY_PRESET", "single-server")]), (Placement::Spread, 1, None));
-        assert_eq!(chosen(&[preset], &[("FOREBAY_MIN_ACKS", "")]), (Placement::Together, 2, policy));
+        assert_eq!(
+            chosen(&["--preset=none"], &[("FOREBAY_PRESET", "single-server")]),
+            (Placement::Spread, MinAcks::Auto, None)
+        );
+        assert_eq!(chosen(&[preset], &[("FOREBAY_MIN_ACKS", "")]), (Placement::Together, MinAcks::Exactly(2), policy));
         assert_eq!(
             chosen(&[preset, "--placement=spread"], &[("FOREBAY_MIN_ACKS", "3")]),
-            (Placement::Spread, 3, policy)
+            (Placement::Spread, MinAcks::Exactly(3), policy)
         );
-        assert_eq!(chosen(&[preset, "--copies=1"], &[]), (Placement::Together, 1, policy));
+        assert_eq!(chosen(&[preset, "--copies=1"], &[]), (Placement::Together, MinAcks::Exactly(1), policy));
         assert_eq!(diagnostics(&[preset, "--copies=1", "--min-acks=2"], &[]).len(), 1);
         assert_eq!(diagnostics(&["--preset=single"], &[]).len(), 1);
     }

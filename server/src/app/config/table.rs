@@ -99,8 +99,8 @@ static SETTINGS: &[Setting] = &[
         Topic::Snapshots,
         "save",
         "TIME",
-        "off",
-        "Save a snapshot in the data directory at this interval and at a shutdown, so that keys survive a restart",
+        "5m",
+        "Save a snapshot in the data directory at this interval and at a shutdown, so that keys survive a restart; or off",
     )
     .of_nodes(NO_DATA),
     Setting::new(
@@ -196,7 +196,7 @@ static SETTINGS: &[Setting] = &[
         "NAME",
         "none",
         "single-server, for an application that was written for one Redis server, changes these defaults: --placement \
-         together, --min-acks 2, --on-unsure disconnect, --maxmemory-policy noeviction and --lua-unpack-limit 8000",
+         together, --min-acks 2 and --maxmemory-policy noeviction",
     ),
     Setting::new(
         Topic::Cluster,
@@ -211,9 +211,9 @@ static SETTINGS: &[Setting] = &[
         Topic::Cluster,
         "on-unsure",
         "ACTION",
-        "error",
-        "If a failure leaves a command's result unknown: error (reply UNSURE) or disconnect (reset the client's connection, \
-         as job queues expect of Redis)",
+        "disconnect",
+        "If a failure leaves a command's result unknown: disconnect (reset the client's connection, as clients expect of \
+         Redis) or error (reply UNSURE)",
     ),
     Setting::new(
         Topic::Cluster,
@@ -284,9 +284,9 @@ static SETTINGS: &[Setting] = &[
         Topic::Cluster,
         "min-acks",
         "COUNT",
-        "1",
-        "Replicas that must have a write before it is acknowledged, including the owner's; with 2, a write survives \
-         the loss of a node",
+        "auto",
+        "Nodes that must have a write before it is acknowledged, including the owner; with 2, a write survives \
+         the loss of a node. auto is 2 with at least three members and copies, and otherwise 1",
     )
     .of_nodes(NO_DATA),
     Setting::new(
@@ -344,15 +344,15 @@ static SETTINGS: &[Setting] = &[
         "maxmemory",
         "SIZE",
         "0",
-        "The most memory that the process allocates, such as 2gb; at this limit, entries are evicted; 0 for no limit",
+        "The most memory that the process allocates, such as 2gb; at this limit, entries are evicted. With 0, the limit is 80 % of the container or the machine, and only loaded rows are evicted",
     )
     .of_nodes(NO_DATA),
     Setting::new(
         Topic::Memory,
         "maxmemory-policy",
         "NAME",
-        "allkeys-lrfu",
-        "The eviction policy: allkeys-lrfu evicts loaded rows and keys with a ttl first; noeviction evicts only loaded rows; Redis' other policies work, too. Without --maxmemory, the default is reported as noeviction",
+        "volatile-lrfu",
+        "The eviction policy: volatile-lrfu evicts loaded rows first, and then keys with a ttl; noeviction evicts only loaded rows; allkeys-lrfu and Redis' other policies work, too. Without --maxmemory, the default is reported as noeviction",
     )
     .of_nodes(NO_DATA),
     Setting::new(

@@ -267,7 +267,7 @@ impl Ports {
 async fn start_origin(config: &Config) -> Result<Option<Arc<Origin>>, Vec<Diagnostic>> {
     let Some(origin) = &config.origin else { return Ok(None) };
     let origin = Origin::start(origin.clone(), config.groups.clone()).await?;
-    origin.set_maxmemory(config.maxmemory);
+    origin.set_maxmemory(memory_limit(config));
     Ok(Some(Arc::new(origin)))
 }
 
@@ -387,11 +387,21 @@ fn alone(NodeAddress { id, host, zone }: NodeAddress, ports: Ports) -> forebay_c
     }
 }
 
+/// A frontend has nothing to evict, so a limit would only make it refuse writes.
+fn memory_limit(config: &Config) -> u64 {
+    if matches!(config.role, crate::app::config::ClusterRole::Frontend(_)) {
+        0
+    } else {
+        crate::base::memory::limit_for(config.maxmemory)
+    }
+}
+
 fn settings(config: &Config, access: &Access) -> Settings {
     let mut settings = Settings::default();
     settings.requirepass = Arc::clone(&access.password);
-    settings.maxmemory.store(config.maxmemory, Relaxed);
-    budget::set_maxmemory(config.maxmemory);
+    settings.maxmemory.store(memory_limit(config), Relaxed);
+    settings.is_limit_automatic.store(config.maxmemory == 0, Relaxed);
+    budget::set_maxmemory(memory_limit(config));
     settings.is_policy_chosen.store(config.maxmemory_policy.is_some(), Relaxed);
     settings.replica_reads.store(config.replica_reads);
     settings.audit_interval.store(config.audit_interval);

@@ -93,7 +93,7 @@ fn name(entry: &DirEntry) -> String {
 
 fn is_ours(name: &str) -> bool {
     let is_suffix = |suffix: &str| {
-        matches!(suffix, "new" | "mark" | "summary" | CLUSTER_SUFFIX | snapshot::UNUSED)
+        matches!(suffix, "new" | "mark" | "summary" | CLUSTER_SUFFIX | snapshot::UNUSED | snapshot::ONLY_COPY)
             || has_time(suffix, DAMAGED)
             || has_time(suffix, SAVED_GROUPS)
     };

@@ -217,8 +217,13 @@ impl Change {
             Some(text) if is_agreed && state.groups().is_some() => {
                 GroupSets { groups: configured, sets: sets_in(text) }
             }
-            Some(text) => GroupSets::parse(text)
-                .or_else(|all| if replaces_all(wanted) || sets_in(text).is_empty() && wanted.set.is_none() { Ok(GroupSets::default()) } else { Err(diagnostics(all)) })?,
+            Some(text) => GroupSets::parse(text).or_else(|all| {
+                if replaces_all(wanted) || sets_in(text).is_empty() && wanted.set.is_none() {
+                    Ok(GroupSets::default())
+                } else {
+                    Err(diagnostics(all))
+                }
+            })?,
             None => GroupSets { groups: configured, ..GroupSets::default() },
         };
         let after = if replaces_all(wanted) { own.clone() } else { merged(&before, own, wanted)? };

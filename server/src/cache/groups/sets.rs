@@ -55,11 +55,20 @@ impl GroupSets {
     ///
     /// # Errors
     /// A problem and a hint, when one of `new` would change a group that is not the set's alone.
-    pub(super) fn with(&self, set: Option<&str>, mut new: Vec<GroupConfig>) -> Result<GroupSets, (String, &'static str)> {
+    pub(super) fn with(
+        &self,
+        set: Option<&str>,
+        mut new: Vec<GroupConfig>,
+    ) -> Result<GroupSets, (String, &'static str)> {
         let (mut sets, names) = (self.sets.clone(), BTreeSet::from_iter(new.iter().map(|group| group.name.clone())));
         let former = match set {
             Some(set) => sets.remove(set).unwrap_or_default(),
-            None => self.groups.iter().map(|old| old.name.clone()).filter(|name| owners(&sets, name).next().is_none()).collect(),
+            None => self
+                .groups
+                .iter()
+                .map(|old| old.name.clone())
+                .filter(|name| owners(&sets, name).next().is_none())
+                .collect(),
         };
         let stays =
             |name: &String| owners(&sets, name).next().is_some() || !former.contains(name) && !names.contains(name);

@@ -111,6 +111,9 @@ fn set(call: &mut Call<'_>) -> Result<Flow, CommandError> {
             // limit, it would refuse writes instead of forwarding them.
             return Err(failed(parameter.name, &"a frontend holds no data"));
         }
+        if parameter.name == "save" && call.node.snapshots.path.is_none() && !value.to_string().is_empty() {
+            return Err(failed(parameter.name, &"this process has no data directory"));
+        }
         changes.push((parameter, value));
     }
     let sets_password = changes.iter().any(|(parameter, _)| parameter.name == "requirepass");

@@ -73,7 +73,7 @@ fn is_in_place(state: &ClusterState) -> bool {
 }
 
 fn risks_of(member: &LocalMember, state: &ClusterState) -> Vec<String> {
-    let (wanted, possible) = (usize::from(member.min_acks), state.wanted_copies());
+    let (wanted, possible) = (usize::from(member.min_acks.in_cluster(state)), state.wanted_copies());
     let too_few = (1..wanted).contains(&possible).then(|| {
         format!("--min-acks is {wanted}, but each slot is on only {possible} of the nodes. Writes are acknowledged with fewer copies: add nodes")
     });

@@ -8,8 +8,6 @@ use forebay_cluster::membership::NODE_TIMEOUT;
 pub use forebay_cluster::state::{APPEND_ONLY, MIN_ACKS, SEEN_LOSSES};
 
 pub const PRESET: &str = "preset";
-/// Frontends read it. Nodes may differ in it, because it concerns only their own clients.
-pub const ON_UNSURE: &str = "on-unsure";
 pub const APPEND_FSYNC: &str = "appendfsync";
 pub const POLICY: &str = "maxmemory-policy";
 pub const LAST_COPY_WAIT: &str = "last-copy-wait";

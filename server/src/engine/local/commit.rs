@@ -59,7 +59,7 @@ impl Engine {
             let change = KeyChange { key, event, replay };
             self.publish(session, request, keyspace, &mut [change]);
         } else if let Some(member) = self.node.member() {
-            await_declared_keys(member, session, request);
+            await_read_keys(member, session, request, keyspace);
         }
     }
 
@@ -94,6 +94,20 @@ impl Engine {
                 let slot = of_slot[0].key.slot();
                 member.replication.order_change(slot, revocations, self.node.is_settled(slot));
             }
+        }
+    }
+}
+
+/// As [`await_declared_keys`], after a run without changes. A loaded entry is not lost with its owner,
+/// so its reader waits for no replica.
+#[inline]
+fn await_read_keys(member: &LocalMember, session: &mut Session, request: &Request<'_>, keyspace: &mut Keyspace<'_>) {
+    if request.command.spec.flags.contains(Flags::ON_ALL_REPLICAS) {
+        return await_declared_keys(member, session, request);
+    }
+    for key in request.keys.unwrap_or_default() {
+        if !member.replication.is_known_safe(key.slot()) && keyspace.filled_by(key).is_none() {
+            session.await_earlier_changes(member, std::slice::from_ref(key), false);
         }
     }
 }

@@ -83,7 +83,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
     #[cold]
     fn end_if_chosen(&mut self, reply: &mut Reply) -> Result<(), End> {
         self.session.is_unsure = false;
-        if self.engine.node().on_unsure() == OnUnsure::Disconnect {
+        if self.engine.node().identity.on_unsure == OnUnsure::Disconnect {
             reply.clear();
             return Err(End::Unanswered);
         }

@@ -13,6 +13,7 @@ use forebay_journal::segments;
 use tracing::{error, info, warn};
 
 use super::head::{FOREIGN, Unreadable};
+use super::only_copy;
 use super::reader::{Contents, Reader};
 use super::{FileHead, Snapshots, UNUSED, head};
 use crate::base::{budget, memory};
@@ -29,8 +30,11 @@ pub fn open(snapshots: &Snapshots) {
     // A crash during a save leaves this file.
     let _missing = fs::remove_file(files::with_suffix(path, "new"));
     match head::read(path) {
-        Ok(None) if snapshots.interval.is_some() && path.with_file_name("dump.rdb").exists() => {
-            info!("dump.rdb is not loaded: to start with its keys, rename it to {}", path.display());
+        Ok(None) => {
+            only_copy::refuse_to_go_on(snapshots, format_args!("the snapshot {} is missing", path.display()));
+            if snapshots.interval().is_some() && path.with_file_name("dump.rdb").exists() {
+                info!("dump.rdb is not loaded: to start with its keys, rename it to {}", path.display());
+            }
         }
         Ok(head) => *snapshots.file.lock() = head.map(Arc::new),
         Err(problem) => set_aside_damaged(snapshots, path, &problem),
@@ -51,16 +55,9 @@ fn open_log(snapshots: &Snapshots, path: &Path) {
         }
         return;
     };
-    if log.recover(start.segment, path.metadata().map_or(0, |it| it.len())) {
+    let on_damage = || only_copy::refuse_to_go_on(snapshots, "the append-only log is damaged or incomplete");
+    if log.recover(start.segment, path.metadata().map_or(0, |it| it.len()), on_damage) {
         snapshots.damaged.fetch_add(1, Relaxed);
-    }
-    if !snapshots.outlast_the_process() {
-        warn!(
-            "--appendonly and --save are off, so {} and {}.* get no further writes. Their old keys return whenever all \
-             nodes have stopped. To prevent that, stop this node and remove the files",
-            path.display(),
-            segments::FILE
-        );
     }
 }
 
@@ -95,7 +92,7 @@ pub async fn adopt(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>, state: &Clu
     // Once other nodes have joined, only a file of this cluster is used.
     if let Some(log) = snapshots.active_log() {
         log.note_gap();
-    } else if snapshots.interval.is_some() {
+    } else if snapshots.interval().is_some() {
         snapshots.request();
     }
 }
@@ -204,6 +201,7 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     } else {
         info!(keys, expired, names = names_count, ?took, "loaded the snapshot");
     }
+    only_copy::update(snapshots);
     snapshots.loaded_keys.fetch_add(keys, Relaxed);
     snapshots.expired_keys.fetch_add(expired, Relaxed);
     if source == Source::Copies {
@@ -235,6 +233,7 @@ fn keep_oversized(snapshots: &Snapshots, path: &Path, head: &FileHead) {
 }
 
 fn set_aside_damaged(snapshots: &Snapshots, path: &Path, problem: &Unreadable) {
+    only_copy::refuse_to_go_on(snapshots, format_args!("the snapshot {} cannot be used: {problem}", path.display()));
     *snapshots.file.lock() = None;
     snapshots.damaged.fetch_add(1, Relaxed);
     let log = set_aside_log(snapshots).then(|| format!(", and its log as {}.*.{UNUSED}", segments::FILE));
@@ -265,10 +264,11 @@ fn way_to_the_keys(has_log: bool) -> String {
 /// Renames the file, so that no save replaces it. It replaces an earlier unused file.
 pub(super) fn set_aside_unused(snapshots: &Snapshots, reason: &str) {
     let (Some(path), Some(_)) = (&snapshots.path, snapshots.file.lock().take()) else { return };
+    only_copy::update(snapshots);
     let aside = files::with_suffix(path, UNUSED);
     let way = way_to_the_keys(set_aside_log(snapshots));
     match fs::rename(path, &aside).and_then(|()| files::sync_directory_of(path)) {
-        Ok(()) => warn!("the snapshot is not used, because {reason}. It is kept as {}{way}", aside.display()),
+        Ok(()) => warn!("the snapshot is set aside, because {reason}. It is kept as {}{way}", aside.display()),
         Err(error) => error!("{} is not used, because {reason}, and could not be renamed: {error}", path.display()),
     }
 }

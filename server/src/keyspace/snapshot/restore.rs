@@ -11,6 +11,7 @@ use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{ClusterState, Member, SnapshotMark, StateChange};
 use tracing::{debug, warn};
 
+use super::only_copy;
 use super::{Snapshots, load, schedule};
 use crate::cache::groups::held;
 use crate::core::member::replication::report_positions;
@@ -69,7 +70,10 @@ async fn report(
 async fn mark(snapshots: &Snapshots, membership: &Membership, state: &ClusterState) -> bool {
     let (snapshots, id) = (&snapshots, &snapshots.core.identity.node_id);
     let mark = state.snapshot_mark(id);
-    if mark == SnapshotMark::GivenUp || snapshots.interval.is_some() || snapshots.active_log().is_some() {
+    if state.members().nth(1).is_some() && only_copy::is_recorded(snapshots) {
+        only_copy::update(snapshots);
+    }
+    if mark == SnapshotMark::GivenUp || snapshots.interval().is_some() || snapshots.active_log().is_some() {
         return schedule::mark_as_awaited(snapshots).await.is_ok();
     }
     let is_idle = *snapshots.requests.borrow() == 0 && !snapshots.core.gates.is_draining();

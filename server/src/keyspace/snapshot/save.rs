@@ -102,6 +102,7 @@ fn save_to(snapshots: &Snapshots, path: &Path, terms: SaveTerms) -> Result<Saved
     head.log = rotation.map(|rotation| LogStart { segment: rotation.segment, saved_at: now });
     let (keys, bytes) = write_file(snapshots, path, snapshot, &head)?;
     *snapshots.file.lock() = Some(Arc::new(head));
+    super::only_copy::update(snapshots);
     snapshots.log.iter().for_each(|log| log.note_snapshot(rotation, bytes));
     Ok(Saved::Written { keys, bytes, changes })
 }

@@ -71,15 +71,20 @@ async fn keep_compacting((snapshots, log): (Arc<Snapshots>, Arc<AppendOnlyLog>))
 
 /// Saves at each interval and on request. Never returns.
 async fn keep_saving(snapshots: Arc<Snapshots>) -> Infallible {
-    let mut requests = snapshots.requests.subscribe();
+    let (mut requests, mut intervals) = (snapshots.requests.subscribe(), snapshots.interval.subscribe());
     loop {
         let (served, has_failed) = {
             let status = snapshots.status.borrow();
             (status.served, status.error.is_some())
         };
-        let pause = snapshots.interval.map(|interval| if has_failed { interval.min(RETRY_PAUSE) } else { interval });
+        let interval = *intervals.borrow_and_update();
+        let pause = interval.map(|interval| if has_failed { interval.min(RETRY_PAUSE) } else { interval });
         let requested = async { requests.wait_for(|requests| *requests > served).await.is_ok() };
-        let is_requested = tokio::time::timeout(pause.unwrap_or(Duration::MAX), requested).await.is_ok();
+        let is_requested = tokio::select! {
+            waited = tokio::time::timeout(pause.unwrap_or(Duration::MAX), requested) => waited.is_ok(),
+            _never_closed = intervals.changed() => continue,
+            never = retire_former_file(&snapshots) => match never {},
+        };
         let (serves, began_at) = (*requests.borrow(), snapshots.core.clock.unix_millis());
         snapshots.status.send_modify(|status| status.began_at = Some(began_at));
         // After a failure, the store's last snapshot is not the one in the file.
@@ -107,6 +112,26 @@ async fn keep_saving(snapshots: Arc<Snapshots>) -> Infallible {
             }
         });
     }
+}
+
+/// If this process saves nothing, sets the file aside as soon as the cluster has its keys. Otherwise they
+/// would return at each later start, however old they are. Never returns.
+async fn retire_former_file(snapshots: &Arc<Snapshots>) -> Infallible {
+    let is_outdated =
+        || !snapshots.outlast_the_process() && snapshots.interval().is_none() && snapshots.requests() == 0;
+    while is_outdated() && snapshots.has_file() {
+        let topology = snapshots.core.topology.load_full();
+        let is_loaded =
+            snapshots.core.is_taking_part() && (0..SLOT_COUNT).all(|slot| topology.owner_of(slot).is_some());
+        if let Some(_alone) = snapshots.in_use.try_lock().filter(|_| is_loaded) {
+            super::load::set_aside_unused(
+                snapshots,
+                "--save and --appendonly are off, so the next start would get old keys",
+            );
+        }
+        tokio::time::sleep(ATTEMPT_PAUSE).await;
+    }
+    std::future::pending().await
 }
 
 async fn save_when_complete(snapshots: &Arc<Snapshots>, skips_unchanged: bool) -> Result<Saved, String> {

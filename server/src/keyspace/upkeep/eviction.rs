@@ -41,6 +41,9 @@ pub struct Evictions {
     /// True if the last request that has evicted could not make room.
     pub(super) has_failed: AtomicBool,
     losses: LogLimit<1>,
+    /// The last time at which clients' keys left no room for a loaded value.
+    pub crowded_out_at: Mutex<Option<Instant>>,
+    pub(super) crowding: LogLimit<1>,
 }
 
 /// The owners that should evict, according to their shares of this node's memory.
@@ -91,7 +94,7 @@ fn turn(upkeep: &Upkeep) -> bool {
     }
     let began = upkeep.core.clock.instant();
     while is_short(upkeep) {
-        let step = step(upkeep, now, STEP);
+        let step = step(upkeep, now, STEP, EvictionScope::All);
         if step.evicted == 0 {
             return false;
         }
@@ -132,22 +135,27 @@ pub fn mark(upkeep: &Upkeep, budget: u64, now: UnixMillis) -> u64 {
     }
 }
 
-/// Evicts up to `entries` entries, to make room on this node.
-pub fn step(upkeep: &Upkeep, now: UnixMillis, entries: usize) -> EvictStep {
-    let scope = scope(upkeep);
+/// Evicts up to `entries` entries, to make room on this node. They are also within `widest`.
+pub fn step(upkeep: &Upkeep, now: UnixMillis, entries: usize, widest: EvictionScope) -> EvictStep {
+    let (scope, widest) = (scope(upkeep).min(widest), upkeep.core.eviction_limit().min(widest));
     if buffers_make_room(upkeep, scope, now) {
         return EvictStep::default();
     }
     let has_own = shares(upkeep, now).is_none_or(|shares| shares.has_own || shares.peers.is_empty());
     let serves = |slot| upkeep.core.roles.get(slot).serves();
-    let own = if has_own { evict_from(upkeep, serves, scope, now, entries) } else { EvictStep::default() };
+    let mut step = if has_own { evict_from(upkeep, serves, scope, now, entries) } else { EvictStep::default() };
     let has_waited_enough =
         || upkeep.core.settings.memory_budget().is_some_and(|budget| used(upkeep) > budget + budget / SLACK);
-    if own.evicted == 0 && !own.exhausted && has_waited_enough() {
-        // The owners are too slow, or of a release that ignores shortages.
-        return evict_from(upkeep, |_| true, scope, now, entries);
+    if step.evicted == 0 && !step.exhausted && has_waited_enough() {
+        // The owners are too slow.
+        step = evict_from(upkeep, |_| true, scope, now, entries);
     }
-    own
+    if step.evicted == 0 && scope == EvictionScope::Loaded && scope < widest && (step.exhausted || has_waited_enough())
+    {
+        // Another thread has evicted the last loaded entry, or a save holds it.
+        step = evict_from(upkeep, serves, widest, now, entries);
+    }
+    step
 }
 
 /// The memory that `owner` should free on this node by evicting its entries.
@@ -192,7 +200,8 @@ fn buffers_make_room(upkeep: &Upkeep, scope: EvictionScope, now: UnixMillis) -> 
 
 fn scope(upkeep: &Upkeep) -> EvictionScope {
     let index = if upkeep.cache.has_parts() { upkeep.cache.freshness.parts.bytes() } else { 0 };
-    upkeep.core.store.eviction_scope(upkeep.core.settings.maxmemory.load(Relaxed), index)
+    let of_policy = upkeep.core.store.eviction_scope(upkeep.core.settings.maxmemory.load(Relaxed), index);
+    of_policy.min(upkeep.core.eviction_limit())
 }
 
 /// The owners' recent shares of this node's memory. `None` if the node has no peers.
@@ -228,7 +237,7 @@ fn evict_from(
         warn!(
             policy = %upkeep.core.store.settings().policy(),
             "memory is short, so keys are evicted that have no ttl and cannot be loaded again, such as jobs or counters. \
-             To keep them, raise --maxmemory, or set --maxmemory-policy to noeviction"
+             To keep them, raise --maxmemory, or set --maxmemory-policy to volatile-lrfu"
         );
     }
     step

@@ -1,8 +1,10 @@
 //! Eviction by a request or a load that needs memory now.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
-use forebay_store::UnixMillis;
+use forebay_store::{EvictionPolicy, EvictionScope, UnixMillis};
+use tracing::warn;
 
 use super::{Upkeep, eviction, resident};
 use crate::base::memory;
@@ -23,14 +25,40 @@ const EVICTIONS_PER_REQUEST: usize = 1024;
 const OVERSHOOT: u64 = 16;
 
 /// Evicts entries until memory is below `maxmemory`, but at most [`EVICTIONS_PER_REQUEST`]. Returns
-/// true if there is room. Loads call this, too, and do not store the loaded value if there is no
-/// room.
+/// true if there is room.
 #[inline]
 pub(crate) fn make_room(upkeep: &Upkeep, now: UnixMillis) -> bool {
     match upkeep.core.settings.memory_budget() {
         None => true,
         Some(budget) => memory::used() <= budget || evict(upkeep, budget, now),
     }
+}
+
+/// As [`make_room`], for a loaded value, which is not stored if there is no room. It displaces clients'
+/// keys only under a policy that treats both kinds alike.
+#[inline]
+pub(crate) fn make_room_for_load(upkeep: &Upkeep, now: UnixMillis) -> bool {
+    upkeep
+        .core
+        .settings
+        .memory_budget()
+        .is_none_or(|budget| memory::used() <= budget || evict_for_load(upkeep, budget, now))
+}
+
+#[cold]
+fn evict_for_load(upkeep: &Upkeep, budget: u64, now: UnixMillis) -> bool {
+    let spares_keys = upkeep.core.store.settings().policy() == EvictionPolicy::VolatileLrfu;
+    let has_room =
+        evict_to_mark(upkeep, budget, now, if spares_keys { EvictionScope::Loaded } else { EvictionScope::All });
+    if !has_room && !upkeep.core.store.has_loaded_entries() {
+        *upkeep.evictions.crowded_out_at.lock() = Some(Instant::now());
+        if upkeep.evictions.crowding.allows(Instant::now()) {
+            warn!(
+                "clients' keys leave no room for rows, so each read of a row queries the database: raise --maxmemory"
+            );
+        }
+    }
+    has_room
 }
 
 /// True if the last call of [`make_room`] has failed, and memory is still short. A script asks
@@ -42,16 +70,16 @@ pub(crate) fn is_full(upkeep: &Upkeep) -> bool {
 
 #[cold]
 fn evict(upkeep: &Upkeep, budget: u64, now: UnixMillis) -> bool {
-    let has_room = evict_to_mark(upkeep, budget, now);
+    let has_room = evict_to_mark(upkeep, budget, now, EvictionScope::All);
     upkeep.evictions.has_failed.store(!has_room, Relaxed);
     has_room
 }
 
 /// Evicts a little more than necessary, so that the next requests need not evict.
-fn evict_to_mark(upkeep: &Upkeep, budget: u64, now: UnixMillis) -> bool {
+fn evict_to_mark(upkeep: &Upkeep, budget: u64, now: UnixMillis, widest: EvictionScope) -> bool {
     let (mut evicted, before, mark) = (0, eviction::used(upkeep), eviction::mark(upkeep, budget, now));
     while eviction::used(upkeep) > mark && evicted < EVICTIONS_PER_REQUEST {
-        let step = eviction::step(upkeep, now, EVICTIONS_IN_A_ROW);
+        let step = eviction::step(upkeep, now, EVICTIONS_IN_A_ROW, widest);
         if step.evicted == 0 {
             // If evictable entries are rare, a later step finds them.
             if step.exhausted {

@@ -256,6 +256,10 @@ impl Findings {
             let problem = "Memory is full, so keys without a ttl are evicted, and no group can load them again";
             self.add(Level::Warning, problem, "Raise `--maxmemory`, or add nodes");
         }
+        if node.upkeep.evictions.crowded_out_at.lock().is_some_and(|at| at.elapsed() < REPORT_PERIOD) {
+            let problem = "Clients' keys leave no room for rows, so each read of a row queries the database";
+            self.add(Level::Warning, problem, "Raise `--maxmemory`, or add nodes");
+        }
         if recent.iter().any(|point| point.refused_connections > 0.0) {
             self.add(Level::Error, "Connections are refused", "Raise `--maxclients`, or shrink the clients' pools");
         }

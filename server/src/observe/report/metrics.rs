@@ -343,9 +343,9 @@ fn snapshots(node: &Node, families: &mut Families) {
     let status = node.snapshots.status();
     families.counter("forebay_snapshots_total", "Snapshots that this node has saved.", status.saves);
     families.counter("forebay_snapshot_failures_total", "Saves that have failed.", status.failures);
-    let interval = node.snapshots.interval.unwrap_or_default();
+    let interval = node.snapshots.interval().unwrap_or_default();
     families.gauge("forebay_snapshot_interval_seconds", "The value of --save. 0 if it is off.", interval.as_secs_f64());
-    let age = node.snapshots.interval.map_or(0, |_| node.clock.unix_millis() - status.current_at);
+    let age = node.snapshots.interval().map_or(0, |_| node.clock.unix_millis() - status.current_at);
     let help = "Time since the snapshot last had all data of this node. 0 without --save.";
     families.gauge("forebay_snapshot_age_seconds", help, age as f64 / 1000.0);
 }

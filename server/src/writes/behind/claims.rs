@@ -43,6 +43,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::membership::{Membership, Timing};
+use forebay_cluster::state::MinAcks;
 use forebay_cluster::state::{Applied, ClusterState, Member, MemberStatus, SlotSet, StateChange, Subject};
 use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use forebay_journal::cutoffs::{Cutoffs, JournalReport};
@@ -75,14 +76,12 @@ struct Members {
     all: Vec<(Member, Option<Instant>)>,
     /// The time at which each lost member was first seen as lost.
     lost_since: HashMap<NodeNumber, Instant>,
-    /// The time for which a lost member still counts as down.
-    grace: Duration,
+    min_acks: MinAcks,
 }
 
 impl Members {
-    fn new(min_acks: u8) -> Members {
-        let grace = if min_acks > 1 { Timing::default().lose_after } else { Duration::ZERO };
-        Members { all: Vec::new(), lost_since: HashMap::new(), grace }
+    fn new(min_acks: MinAcks) -> Members {
+        Members { all: Vec::new(), lost_since: HashMap::new(), min_acks }
     }
 
     fn follow(&mut self, state: &ClusterState, now: Instant) {
@@ -90,10 +89,12 @@ impl Members {
             let is_removed = state.member_by_id(&member.description.id).is_none();
             is_removed && now - *removed.get_or_insert(now) < RETURNS_WITHIN
         });
+        // With several acks, a member is lost early. It still counts as down for the usual time.
+        let grace = if self.min_acks.in_cluster(state) > 1 { Timing::default().lose_after } else { Duration::ZERO };
         let is_lost = |member: &Member| member.status == MemberStatus::Lost;
         self.lost_since.retain(|number, _| state.member(*number).is_some_and(is_lost));
         for mut member in state.members().cloned() {
-            if is_lost(&member) && now - *self.lost_since.entry(member.number).or_insert(now) < self.grace {
+            if is_lost(&member) && now - *self.lost_since.entry(member.number).or_insert(now) < grace {
                 member.status = MemberStatus::Down;
             }
             self.all.push((member, None));

@@ -25,7 +25,7 @@ const ENTRIES_PER_ROW: usize = 64;
 const DUE_WEIGHT: usize = 1024;
 /// A step gives up after this many shards in a row without an eviction. The next step tries again.
 const MAX_FAILED_TRIES: usize = 32;
-/// The default policy evicts persistent keys only if the expendable entries have at most one part
+/// `allkeys-lrfu` evicts persistent keys only if the expendable entries have at most one part
 /// in this many of the memory limit.
 const EXPENDABLE_SHARE: u64 = 10;
 
@@ -58,6 +58,7 @@ impl Store {
             EvictionPolicy::AllKeysLrfu if expendable() > (limit / EXPENDABLE_SHARE).saturating_sub(attached) => {
                 EvictionScope::Expendable
             }
+            EvictionPolicy::VolatileLrfu if self.has_loaded_entries() => EvictionScope::Loaded,
             policy => policy.scope(),
         }
     }
@@ -119,7 +120,7 @@ impl Store {
             0 => mean_entries / ENTRIES_PER_ROW,
             due => due,
         };
-        // The default policy alternates between two scopes. A trial must not begin anew each time.
+        // The LRFU policies alternate between two scopes. A trial must not begin anew each time.
         let mean_entries = match scope {
             EvictionScope::All => mean_entries,
             _ => self.cells().iter().map(ShardCell::entries).sum::<usize>() / held.len(),

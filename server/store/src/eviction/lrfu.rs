@@ -1,4 +1,4 @@
-//! The algorithm of `allkeys-lrfu`, the default policy, and of `volatile-lrfu`. It has two rules:
+//! The algorithm of `volatile-lrfu`, the default policy, and of `allkeys-lrfu`. It has two rules:
 //! to evict the least frequently used entry, or the least recently used one.
 //!
 //! Each of the two rules works well for some workloads for which the other works badly. By

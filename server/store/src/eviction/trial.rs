@@ -65,7 +65,8 @@ impl Shard {
     /// Begins or ends a trial, as the policy requires, and adapts the trial to `entries`, the mean
     /// number of entries per shard. The number in a single shard varies too much by chance.
     pub(super) fn update_trial(&mut self, policy: EvictionPolicy, entries: usize, context: &AccessContext<'_>) {
-        let wanted = policy.has_trial() && self.number().is_multiple_of(SHARDS_PER_TRIAL) && entries >= FEWEST_KEYS;
+        let wanted =
+            policy.uses_probation() && self.number().is_multiple_of(SHARDS_PER_TRIAL) && entries >= FEWEST_KEYS;
         if !wanted {
             self.trial = None;
         } else if !self.trial.as_ref().is_some_and(|trial| trial.has_right_scale(entries)) {

@@ -13,6 +13,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use forebay_store::EvictionPolicy;
 
@@ -25,6 +26,7 @@ use crate::cache::freshness::meter::samples::MOST_SAMPLES;
 use crate::command::session::EntryPort;
 use crate::core::identity::DebugCommands;
 use crate::core::output_limits::CLASSES;
+use crate::keyspace::snapshot;
 use crate::node::Node;
 use crate::replication::aof::Fsync;
 use crate::replication::read_leases::ReplicaReads;
@@ -71,6 +73,9 @@ const fn redis_only(name: &'static str, kind: Kind, value: &'static str) -> Para
 }
 
 const CHANNEL_DEFAULTS: [&str; 2] = ["allchannels", "resetchannels"];
+
+const SAVES_AT_SIGNALS: Effect =
+    Effect::Always { value: "default", reason: "`save` decides whether a shutdown saves a snapshot" };
 
 /// The values of `maxmemory-policy`: Redis' policies in its order, then Forebay's own.
 const POLICIES: &[&str] = &[
@@ -151,10 +156,7 @@ static WITH_EFFECT: &[Parameter] = &[
     Parameter::new(
         "maxmemory",
         size(0, u64::MAX),
-        Effect::Custom {
-            read: |node| node.settings.maxmemory.load(Relaxed).to_string(),
-            write: |node, value| set_maxmemory(node, value.unsigned()),
-        },
+        Effect::Custom { read: maxmemory, write: |node, value| set_maxmemory(node, value.unsigned()) },
     ),
     Parameter::new("maxmemory-policy", Kind::Word(POLICIES), Effect::Custom { read: policy, write: set_policy }),
     Parameter::new(
@@ -300,7 +302,12 @@ static WITHOUT_EFFECT: &[Parameter] = &[
     no_effect("cluster-require-full-coverage", SWITCH, "yes"),
     no_effect("crash-log-enabled", SWITCH, "yes"),
     no_effect("crash-memcheck-enabled", SWITCH, "yes"),
-    no_effect("dbfilename", TEXT, "dump.rdb").access(Access::Protected),
+    Parameter::new(
+        "dbfilename",
+        TEXT,
+        Effect::Always { value: snapshot::FILE, reason: "the name of the snapshot is fixed" },
+    )
+    .access(Access::Protected),
     redis_only("disable-thp", SWITCH, "yes"),
     no_effect("dynamic-hz", SWITCH, "yes"),
     no_effect("hz", Kind::Checked(checks::ticks), "10"),
@@ -350,8 +357,6 @@ static WITHOUT_EFFECT: &[Parameter] = &[
     no_effect("replica-read-only", SWITCH, "yes").alias("slave-read-only"),
     no_effect("replica-serve-stale-data", SWITCH, "yes").alias("slave-serve-stale-data"),
     no_effect("sanitize-dump-payload", Kind::Word(&["no", "yes", "clients"]), "no"),
-    // `save` schedules snapshots, which a cache does not need. It is accepted because dashboards
-    // and Redis' test suite set and reset it.
     Parameter::new(
         "save",
         Kind::Checked(checks::save_points),
@@ -359,8 +364,8 @@ static WITHOUT_EFFECT: &[Parameter] = &[
     ),
     redis_only("server_cpulist", TEXT, ""),
     redis_only("set-proc-title", SWITCH, "yes"),
-    no_effect("shutdown-on-sigint", Kind::Checked(checks::shutdown_words), "default"),
-    no_effect("shutdown-on-sigterm", Kind::Checked(checks::shutdown_words), "default"),
+    Parameter::new("shutdown-on-sigint", Kind::Checked(checks::shutdown_words), SAVES_AT_SIGNALS),
+    Parameter::new("shutdown-on-sigterm", Kind::Checked(checks::shutdown_words), SAVES_AT_SIGNALS),
     no_effect("shutdown-timeout", integer(0, INT), "10"),
     redis_only("socket-mark-id", integer(0, u32::MAX as i64), "0"),
     redis_only("supervised", Kind::Word(&["upstart", "systemd", "auto", "no"]), "no"),
@@ -410,21 +415,16 @@ fn set_appendfsync(node: &Node, value: &Value) {
 }
 
 fn save_points(node: &Node) -> String {
-    node.settings.remembered("save").unwrap_or_else(|| effective_save_points(node))
+    let of_flag = || node.snapshots.interval().map(|interval| format!("{} 1", interval.as_secs().max(1)));
+    node.settings.remembered("save").or_else(of_flag).unwrap_or_default()
 }
 
-/// Only `--save` has an effect. This is accepted because programs for earlier releases may set it.
+/// As with `--save`, the shortest time becomes the interval.
 fn set_save_points(node: &Node, points: &Value) {
-    if points.to_string() != effective_save_points(node) {
-        tracing::warn!(
-            "CONFIG SET save has no effect: to change when snapshots are saved, restart the node with --save"
-        );
-    }
-    node.settings.remember("save", points.to_string());
-}
-
-fn effective_save_points(node: &Node) -> String {
-    node.snapshots.interval.map(|interval| format!("{} 1", interval.as_secs().max(1))).unwrap_or_default()
+    let points = points.to_string();
+    let shortest = points.split(' ').step_by(2).filter_map(|seconds| seconds.parse().ok()).min();
+    node.snapshots.set_interval(shortest.map(Duration::from_secs));
+    node.settings.remember("save", points);
 }
 
 fn compress_over(node: &Node) -> String {
@@ -492,7 +492,15 @@ fn policy(node: &Node) -> String {
     node.reported_policy().as_str().to_owned()
 }
 
-fn set_maxmemory(node: &Node, limit: u64) {
+/// A tool that sets this value again must not turn the automatic limit into one that evicts clients' keys.
+fn maxmemory(node: &Node) -> String {
+    let is_automatic = node.settings.is_limit_automatic.load(Relaxed);
+    if is_automatic { 0 } else { node.settings.maxmemory.load(Relaxed) }.to_string()
+}
+
+fn set_maxmemory(node: &Node, chosen: u64) {
+    let limit = if node.is_frontend() { 0 } else { memory::limit_for(chosen) };
+    node.settings.is_limit_automatic.store(chosen == 0, Relaxed);
     node.settings.maxmemory.store(limit, Relaxed);
     budget::set_maxmemory(limit);
     if let Some(origin) = &node.cache.origin {

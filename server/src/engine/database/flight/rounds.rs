@@ -16,7 +16,7 @@ use crate::base::memory;
 use crate::cache::freshness::fill::LoadOutcome;
 use crate::cache::freshness::recent::LoadFacts;
 use crate::cache::freshness::{fill, parts};
-use crate::keyspace::upkeep::room::make_room;
+use crate::keyspace::upkeep::room::make_room_for_load;
 use crate::replication::Recorded;
 
 /// The most rounds of one flight. After the last round, the waiting requests get the result even if
@@ -191,7 +191,7 @@ impl Inner {
         let (value, maxmemory) = (loaded.value.as_ref(), self.node.settings.maxmemory.load(Relaxed));
         let bytes = value.map_or(0, Value::bytes) as u64;
         let candidate = Candidate { key_hash: key.hash(), bytes, is_awaited: flight.is_awaited.load(Relaxed) };
-        self.admission.admits(candidate, maxmemory, memory::used) && make_room(&self.node.upkeep, now)
+        self.admission.admits(candidate, maxmemory, memory::used) && make_room_for_load(&self.node.upkeep, now)
     }
 
     /// The rules of a loaded value's group, if it and this node still serve the key.

@@ -8,8 +8,13 @@ impl Findings {
         let Some(member) = node.member() else { return };
         if let slots @ 1.. = member.health.lost_slots() {
             let problem = format!("{slots} slots have lost their last up-to-date copy within the last hour");
-            let advice = "Rows are loaded again. Restore other keys from a backup, and consider `--save`";
+            let advice = "Rows are loaded again. Restore other keys from a backup, and consider `--appendonly`";
             self.add(Level::Error, &problem, advice);
+        }
+        if member.min_acks.awaits_upgrade(&member.state()) {
+            let problem =
+                "Writes do not wait for a replica until the upgrade is finished, so a crash can lose the last ones";
+            self.add(Level::Warning, problem, "Upgrade all nodes, and run `forebay cluster finish-upgrade`");
         }
         if member.health.other_origin.lock().is_some() {
             let advice = "Give all nodes the same `--origin`. The log names both";

@@ -159,8 +159,8 @@ fn each_policy_evicts_its_kinds_of_entries() {
 }
 
 #[test]
-fn the_default_policy_spares_persistent_keys_until_the_others_have_a_tenth_of_the_limit() {
-    let store = store_with(EvictionPolicy::default());
+fn allkeys_lrfu_spares_persistent_keys_until_the_others_have_a_tenth_of_the_limit() {
+    let store = store_with(EvictionPolicy::AllKeysLrfu);
     (0..KEYS).for_each(|n| set(&store, n, START, Expiry::None));
     (KEYS..KEYS + 200).for_each(|n| load(&store, n, &[b'v'; 10_000]));
     let (limit, mut random) = (4_000_000, Random::new(9));
@@ -175,7 +175,7 @@ fn the_default_policy_spares_persistent_keys_until_the_others_have_a_tenth_of_th
 
 #[test]
 fn the_bytes_of_expendable_entries_follow_every_change() {
-    let store = store_with(EvictionPolicy::default());
+    let store = store_with(EvictionPolicy::AllKeysLrfu);
     let kilobytes = || store.cells().iter().map(ShardCell::expendable_bytes).sum::<u64>() / 1000;
     let append = |number| {
         with_key(&store, number, START, |keyspace, key| {
