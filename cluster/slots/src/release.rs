@@ -34,6 +34,9 @@ pub mod levels {
     /// Writes wait for a replica by default. Until then, a leader of an earlier release may be slow to
     /// replace the replicas that they wait for.
     pub const TWO_ACKS: Release = Release::new(0, 16);
+    /// A group without `read_only` refuses the writes that would hide a row. Earlier releases drop
+    /// `read_only = false` from the groups that they store, so no group can opt out before.
+    pub const READ_ONLY_ROWS: Release = Release::new(0, 16);
 }
 
 impl Release {

@@ -11,7 +11,7 @@ use crate::postgres::feeds::sync::SYNC;
 const USERS: &str = "CREATE TABLE users (id int PRIMARY KEY); INSERT INTO users VALUES (1)";
 
 const GROUP: &str = "[[group]]\nname = 'users'\nkey = 'users:{id}'\nload = 'SELECT * FROM users WHERE id = $1'\n\
-                     as = 'json'\ninvalidated_by = 'auto'\n";
+                     as = 'json'\ninvalidated_by = 'auto'\nread_only = false\n";
 
 fn start(database: &Database, args: &str, groups: &str) -> Cluster {
     let options = ClusterOptions { nodes: 1, ..ClusterOptions::with(&format!("--save 1h {args}")) };
@@ -30,7 +30,7 @@ fn restart(cluster: &mut Cluster, meanwhile: impl FnOnce()) {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn a_key_that_no_row_can_have_survives_migrations_restarts_and_outages() {
-    for (args, groups) in [("--tables all", ""), ("", GROUP)] {
+    for (args, groups) in [("--tables all --tables-read-only=false", ""), ("", GROUP)] {
         let mut database = Database::start(USERS);
         let mut cluster = start(&database, args, groups);
         let mut client = cluster.nodes[0].connect();
@@ -82,6 +82,15 @@ fn a_new_table_is_held_back_while_existing_keys_could_be_its_rows() {
     client.await_reply(SYNC, &Reply::ok());
     assert_eq!(client.command("EXISTS jobs:queue locks:mail"), Reply::Integer(2));
     assert!(cluster.nodes[0].page("/metrics").contains("forebay_held_tables 2"));
+
+    for read in ["GET jobs:a", "MGET users:1 locks:a", "EXISTS jobs:a", "JSON.GET jobs:a"] {
+        let reply = client.command(read);
+        assert!(reply.is_error("ORIGINERR") && reply.words().contains("held back"), "{read} -> {reply}");
+    }
+    assert_eq!(
+        [client.command("GET locks:mail"), client.command("LLEN jobs:done")],
+        [Reply::bulk("1"), Reply::Integer(0)]
+    );
 
     assert!(cluster.forebay(0, &["groups", "release", "users"]).unwrap_err().contains(r#"["jobs", "locks"]"#));
     cluster.forebay(0, &["groups", "release", "jobs"]).unwrap();

@@ -20,7 +20,8 @@ pub use check::queries::check_queries;
 pub use check::{CheckReport, check, check_groups, examine};
 pub use findings::GroupFindings;
 pub use tables::{
-    Following, SelectionError, ServedTables, TableSelection, TablesError, TablesWatch, UNFOLLOWED_TTL, serve_tables,
+    Following, SelectionError, ServedTables, TableSelection, TablesError, TablesWatch, UNFOLLOWED_TTL, WithheldTable,
+    serve_tables,
 };
 pub use warnings::Warnings;
 pub use workload::{Queries, SuggestedGroups, suggest_groups};

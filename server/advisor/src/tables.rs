@@ -30,6 +30,7 @@ use futures_util::future::BoxFuture;
 
 pub use following::{Following, UNFOLLOWED_TTL};
 pub use selection::{SelectionError, TableSelection};
+pub use table_group::WithheldTable;
 pub use watch::TablesWatch;
 
 use relation::Relation;
@@ -49,6 +50,8 @@ pub struct ServedTables {
     pub groups: Vec<GroupConfig>,
     /// The tables that are not served, each with the reason.
     pub passed_over: Vec<Diagnostic>,
+    /// Those of them whose rows would have keys.
+    pub withheld: Vec<WithheldTable>,
     /// Columns that look like secrets, and policies that cannot be followed.
     pub warnings: Vec<Diagnostic>,
     /// The groups for a groups file: those of the tables, and more for their other keys.
@@ -118,7 +121,7 @@ fn look_up<'a>(
         let late = |_| SessionError::TooSlow;
         let Listing { relations, version } =
             listing.await.map_err(late).and_then(|read| read).map_err(|error| failed(config, error))?;
-        let Selected { tables, mut passed_over, mut warnings, left_out } =
+        let Selected { tables, withheld, mut passed_over, mut warnings, left_out } =
             selection.select(relations).map_err(TablesError::Diagnostics)?;
         let mut served = table_group::groups_of(tables, own, &mut passed_over);
         refuse_too_many(served.len() + own.len())?;
@@ -133,11 +136,12 @@ fn look_up<'a>(
         warnings.extend(served.iter().filter_map(|table| exclusion::secrets(&table.relation)));
         warnings.extend(following::follow_policies(config, &mut served).await.map_err(|error| failed(config, error))?);
         let suggested = served.iter().flat_map(table_group::suggested).take(MAX_GROUPS).collect();
-        let (is_read_only, reads) = (config.tables_are_read_only, config.tables_reads);
-        let groups = served.into_iter().map(|table| GroupConfig { is_read_only, reads, ..table.group }).collect();
+        let (read_only, reads) = (config.tables_read_only, config.tables_reads);
+        let groups = served.into_iter().map(|table| GroupConfig { read_only, reads, ..table.group }).collect();
         Ok(ServedTables {
             groups,
             passed_over,
+            withheld,
             warnings,
             suggested,
             left_out,
@@ -171,13 +175,17 @@ fn failed(config: &OriginConfig, error: SessionError) -> TablesError {
 }
 
 impl ServedTables {
-    /// The `groups` of an earlier listing, as they would be with the present configuration.
-    pub fn unlisted(config: &OriginConfig, mut groups: Vec<GroupConfig>, own: &[GroupConfig]) -> ServedTables {
-        groups.retain(|table| !own.iter().any(|own| own.name == table.name || own.key.covers(&table.key)));
-        for group in &mut groups {
-            (group.is_read_only, group.reads) = (config.tables_are_read_only, config.tables_reads);
+    /// The `saved` tables of an earlier listing, as they would be with the present configuration.
+    pub fn unlisted(config: &OriginConfig, mut saved: ServedTables, own: &[GroupConfig]) -> ServedTables {
+        saved.groups.retain(|table| !own.iter().any(|own| own.name == table.name || own.key.covers(&table.key)));
+        for group in &mut saved.groups {
+            (group.read_only, group.reads) = (config.tables_read_only, config.tables_reads);
         }
-        ServedTables { groups, ..ServedTables::default() }
+        saved
+    }
+
+    pub fn of(groups: Vec<GroupConfig>, withheld: Vec<WithheldTable>) -> ServedTables {
+        ServedTables { groups, withheld, ..ServedTables::default() }
     }
 
     /// Messages for the user: the change feed of each table, and the reasons against a better feed.

@@ -83,8 +83,8 @@ pub struct OriginConfig {
     pub feed_down_ttl: Duration,
     /// True if a node must not start unless its feeds can run.
     pub is_feed_required: bool,
-    /// True if the groups of `--tables` have `read_only = true`.
-    pub tables_are_read_only: bool,
+    /// The `read_only` of the groups of `--tables`.
+    pub tables_read_only: Option<bool>,
     /// The setting `reads` of the groups of `--tables`.
     pub tables_reads: Reads,
     /// True if the groups of `--tables` use the feed `notify`, even in an SQLite file.
@@ -123,7 +123,7 @@ impl OriginConfig {
             replica_identity: ReplicaIdentity::Full,
             feed_down_ttl: Duration::from_secs(10),
             is_feed_required: false,
-            tables_are_read_only: false,
+            tables_read_only: None,
             tables_reads: Reads::Cached,
             tables_use_triggers: false,
             kafka: KafkaConfig::default(),

@@ -214,8 +214,9 @@ pub struct GroupConfig {
     pub stale_if_error: Option<Duration>,
     /// The effect of a client's write on the origin.
     pub write: WriteStrategy,
-    /// True if a client's write is refused, because it would hide a row.
-    pub is_read_only: bool,
+    /// For a group without `write`: false if a client may hide a row by writing its key, and true if
+    /// no key of the pattern may be written. `None` refuses only the keys that a row can have.
+    pub read_only: Option<bool>,
     /// True if long values are stored compressed.
     pub compresses: bool,
     /// The statement that writes a value, which is the parameter after the captures.
@@ -269,7 +270,7 @@ impl GroupConfig {
             preload: None,
             stale_if_error: None,
             write: WriteStrategy::None,
-            is_read_only: false,
+            read_only: None,
             compresses: false,
             save: None,
             remove: None,
@@ -289,6 +290,11 @@ impl GroupConfig {
     /// The feed that reports changes of the group's rows. `None` without `invalidated_by`.
     pub fn change_feed(&self) -> Option<Feed> {
         (self.is_auto || !self.invalidated_by.is_empty()).then(|| self.feed.unwrap_or(Feed::Wal))
+    }
+
+    /// True if the group refuses the writes that would hide its rows.
+    pub fn guards_rows(&self) -> bool {
+        self.write == WriteStrategy::None && self.read_only != Some(false) && !self.is_learned()
     }
 
     /// True if both load the same values for the same keys.

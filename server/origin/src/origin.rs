@@ -61,7 +61,7 @@ pub struct Origin {
     writes: AtomicBool,
     /// True if a group has `reads = "current"`.
     has_current_reads: AtomicBool,
-    /// True if a group has `read_only = true`.
+    /// True if a group refuses the writes that would hide its rows.
     has_read_only: AtomicBool,
     /// True if changes can name parts of a group.
     has_parts: AtomicBool,
@@ -268,7 +268,7 @@ impl Origin {
         self.has_current_reads.load(Relaxed)
     }
 
-    /// True if any group has `read_only = true`.
+    /// True if any group refuses the writes that would hide its rows.
     #[inline]
     pub fn has_read_only(&self) -> bool {
         self.has_read_only.load(Relaxed)

@@ -28,7 +28,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use forebay_advisor::TableSelection;
+use forebay_advisor::{TableSelection, WithheldTable};
 use forebay_cluster::peer::ClusterSecrets;
 use forebay_cluster::topology::address;
 use forebay_cluster::{NodeId, PeerTlsFiles};
@@ -113,6 +113,8 @@ pub struct Config {
     pub tables: Option<TableSelection>,
     /// The lines that the start logs about these tables.
     pub tables_log: Vec<String>,
+    /// The tables that `--tables` selects, but does not serve.
+    pub withheld_tables: Vec<WithheldTable>,
     /// Probable mistakes that do not prevent a start.
     pub warnings: Vec<Diagnostic>,
     /// The most changes per second for which the cluster checks whether a node still serves the old
@@ -299,6 +301,7 @@ impl Config {
             groups,
             tables,
             tables_log: Vec::new(),
+            withheld_tables: Vec::new(),
             warnings,
             audit_interval: reader.value("audit-interval", parse::interval_or_off),
             freshness_samples: reader.value("freshness-samples", parse::samples),

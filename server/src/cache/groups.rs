@@ -57,6 +57,7 @@ pub mod sets;
 pub mod tables;
 pub mod unfollowed;
 pub mod warm;
+pub mod withheld;
 
 pub(crate) use file::shared_file;
 
@@ -67,7 +68,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use arc_swap::ArcSwap;
-use forebay_advisor::TableSelection;
+use forebay_advisor::{TableSelection, WithheldTable};
 use forebay_origin::{Diagnostic, GroupConfig, Groups, KeyKind, PatternIndex, Rules};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -106,6 +107,7 @@ pub struct Agreement {
     reported: Mutex<Vec<String>>,
     pub(crate) file: file::OwnFile,
     pub(crate) foreign: foreign::ForeignKeys,
+    pub(crate) withheld: withheld::WithheldRows,
     /// The groups that are unfollowed because the feed leader lacks them.
     pub(crate) lacked_by_leader: Mutex<BTreeSet<String>>,
     pub(super) suspensions: Mutex<unfollowed::SuspendedGroups>,
@@ -128,6 +130,7 @@ pub(crate) struct Sources {
     /// The version of the agreed groups, or 0.
     pub(crate) version: u64,
     pub(crate) tables: Vec<GroupConfig>,
+    pub(super) withheld: Vec<WithheldTable>,
     pub(super) learned: Vec<GroupConfig>,
     /// As [`Agreement::held`], also for tables that do not exist now.
     pub(crate) held: BTreeMap<String, String>,
@@ -159,15 +162,19 @@ impl Agreement {
     pub fn new(
         groups: &[GroupConfig],
         tables: Option<TableSelection>,
+        withheld: Vec<WithheldTable>,
         reported: Vec<String>,
         data_dir: Option<&Path>,
     ) -> Agreement {
         let saved_tables = data_dir.zip(tables.as_ref()).map(|(directory, tables)| SavedTables::new(directory, tables));
         let (of_tables, own): (_, Vec<_>) = groups.iter().cloned().partition(|group| group.is_of_table);
         let file = file::OwnFile::of(own.clone());
-        let sources = Sources { own, tables: of_tables, ..Sources::default() }.into();
+        let sources = Sources { own, tables: of_tables, withheld, ..Sources::default() };
+        let withheld = withheld::WithheldRows::default();
+        withheld.follow(&sources);
         Agreement {
-            sources,
+            sources: sources.into(),
+            withheld,
             file,
             saved_tables,
             tables: tables.map(Into::into),

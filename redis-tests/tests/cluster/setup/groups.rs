@@ -18,7 +18,7 @@ const ROWS: usize = 300;
 fn a_changed_group_serves_no_value_of_its_old_definition() {
     let database = database();
     let mut cluster = start(&database);
-    apply(&mut cluster, 0, &groups("old", "")).expect("the groups are right");
+    apply(&mut cluster, 0, &groups("old", "read_only = false")).expect("the groups are right");
     await_version(&cluster, 1);
     let mut connection = cluster.nodes[0].connect();
     for n in 1..=ROWS {
@@ -94,7 +94,7 @@ fn compress_and_read_only_apply_on_all_nodes() {
     ] {
         assert!(apply(&mut cluster, 0, &wrong).is_err_and(|error| error.contains(words)), "{wrong}");
     }
-    apply(&mut cluster, 0, &groups(&long, "compress = true")).expect("the groups are right");
+    apply(&mut cluster, 0, &groups(&long, "compress = true\nread_only = false")).expect("the groups are right");
     await_version(&cluster, 1);
     let mut client = cluster.nodes[0].connect();
     assert_eq!(client.command("GET thing:1"), Reply::bulk(&format!("{long} 1")));

@@ -288,7 +288,7 @@ fn loaded_values_are_not_logged_and_changes_of_them_are_whole() {
     let database = Database::start("CREATE TABLE items AS SELECT 1 AS id, repeat('secret', 500) AS name");
     let group = |name: &str, rest: &str| {
         format!(
-            "[[group]]\nname = '{name}'\nkey = '{name}:{{id}}'\nas = 'string'\nload = 'SELECT name FROM items WHERE id = $1'\n{rest}\n"
+            "[[group]]\nname = '{name}'\nkey = '{name}:{{id}}'\nas = 'string'\nread_only = false\nload = 'SELECT name FROM items WHERE id = $1'\n{rest}\n"
         )
     };
     let (data, groups) =

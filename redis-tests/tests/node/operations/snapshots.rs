@@ -242,7 +242,10 @@ fn a_restart_loads_the_used_keys_of_groups_again_and_serves_no_old_value() {
     let database = Database::start(
         "CREATE TABLE users AS SELECT id, 'old' AS name FROM generate_series(1, 9) id; ALTER TABLE users ADD PRIMARY KEY (id)",
     );
-    let (data, args) = (TempDir::new().unwrap(), format!("--save 1h --tables all --origin {}", database.url()));
+    let (data, args) = (
+        TempDir::new().unwrap(),
+        format!("--save 1h --tables all --tables-read-only=false --origin {}", database.url()),
+    );
     let node = start(data.path(), &args);
     let mut client = node.connect();
     client.await_reply("FOREBAY.SYNC", &Reply::ok());

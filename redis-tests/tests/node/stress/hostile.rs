@@ -280,6 +280,7 @@ as = "json"
 [[group]]
 name = "twin"
 key = "twin:{id}"
+read_only = false
 load = "SELECT body FROM twins WHERE id = $1"
 as = "string"
 

@@ -119,7 +119,7 @@ fn a_slow_reverse_query_delays_only_its_group() {
 
 #[test]
 fn a_small_group_is_emptied_without_a_search_and_waiting_commits_merge() {
-    let mut store = patient(Store::start(&actors()));
+    let mut store = patient(Store::start(&(actors() + "read_only = false")));
     let epoch = |store: &mut Store| {
         store.client.command("CLUSTER INFO").words().lines().find(|it| it.contains("current_epoch")).map(str::to_owned)
     };

@@ -159,7 +159,7 @@ fn a_partition_that_comes_and_goes_between_two_checks_leaves_no_old_value() {
 fn other_spellings_are_answered_and_not_cached() {
     let by_hand =
         group("title", "title:{id}", "SELECT title FROM film WHERE film_id = $1", "invalidated_by = ['film(film_id)']");
-    let mut store = Store::start(&(films("wal") + &by_hand));
+    let mut store = Store::start(&(films("wal") + &by_hand + "read_only = false"));
     for _ in 0..2 {
         assert_eq!([store.get("email:USER3@x"), store.get("title:007")], [Reply::bulk("3"), Reply::bulk("film 7")]);
     }
@@ -175,8 +175,12 @@ fn other_spellings_are_answered_and_not_cached() {
 #[test]
 fn a_part_covers_loads_under_way_absent_entries_and_written_values() {
     let slow = format!("{PAGE} AND (SELECT count(*) FROM pg_advisory_xact_lock_shared(1)) > 0");
-    let mut store =
-        Store::start(&group("feed", "feed:{customer}:{page}", &slow, "invalidated_by = ['payment(customer_id, *)']"));
+    let mut store = Store::start(&group(
+        "feed",
+        "feed:{customer}:{page}",
+        &slow,
+        "invalidated_by = ['payment(customer_id, *)']\nread_only = false",
+    ));
     assert_eq!(store.get("feed:1:3"), Reply::NilBulk);
     assert_eq!(store.client.command("SET feed:1:4 written"), Reply::ok());
     let mut locker = Psql::open(&store.database.url());

@@ -54,7 +54,7 @@ invalidated_by = ["products(id)"]
 "#;
 
 fn groups() -> String {
-    products::invalidated_group("") + OTHER_GROUPS
+    products::invalidated_group("read_only = false") + OTHER_GROUPS
 }
 
 #[test]
@@ -133,6 +133,7 @@ fn a_write_does_not_build_on_an_outdated_value() {
 [[group]]
 name = "price"
 key = "price:{id}"
+read_only = false
 load = "SELECT price FROM prices WHERE id = $1 AND (SELECT pg_sleep(0.3)) IS NOT NULL"
 as = "string"
 invalidated_by = ["prices(id)"]
@@ -380,6 +381,7 @@ fn a_group_invalidation_includes_values_that_clients_changed() {
 [[group]]
 name = "team"
 key = "team:{player}"
+read_only = false
 load = "SELECT player, points FROM scores WHERE player = $1"
 as = "hash"
 invalidated_by = ["scores"]

@@ -93,7 +93,7 @@ fn no_lost_asynchronous_commit_stays_after_a_backend_is_killed() {
     let database = Database::start_with(SCHEMA, &[("synchronous_commit", "off"), ("wal_writer_delay", "10s")]);
     database.sql("CHECKPOINT");
     let groups = "[[group]]\nname = 'counter'\nkey = 'counter:{id}'\nload = 'SELECT count FROM counters WHERE id = $1'\n\
-                  as = 'string'\ninvalidated_by = ['counters(id)']";
+                  as = 'string'\ninvalidated_by = ['counters(id)']\nread_only = false";
     let server = Forebay::with_database(&database, groups, &[]);
     server.await_feed("wal");
     let mut client = server.connect();
@@ -147,7 +147,7 @@ fn stale_if_error_serves_the_row_of_a_replica_while_the_primary_is_down() {
     };
     let mut options = ForebayOptions::in_front_of(
         &database.url(),
-        &(group("strict", "") + &group("counter", "ttl = '1h'\nstale_if_error = '1h'")),
+        &(group("strict", "") + &group("counter", "ttl = '1h'\nstale_if_error = '1h'\nread_only = false")),
     );
     options.args.extend(["--origin-replica".to_owned(), replica.url()]);
     let server = Forebay::start(options).expect("the node starts");

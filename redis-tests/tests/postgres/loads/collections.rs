@@ -27,6 +27,7 @@ const GROUPS: &str = r#"
 [[group]]
 name = "board"
 key = "board:{region}"
+read_only = false
 load = "SELECT player, points FROM scores WHERE region = $1"
 as = "zset"
 invalidated_by = ["scores(region)"]

@@ -34,12 +34,14 @@ ttl = "10m"
 [[group]]
 name = "title"
 key = "title:{id}"
+read_only = false
 load = "SELECT name FROM products WHERE id = $1"
 as = "string"
 
 [[group]]
 name = "user"
 key = "user:{id}"
+read_only = false
 load = "SELECT name, email, visits FROM users WHERE id = $1"
 as = "hash"
 ttl = "100s"
@@ -241,6 +243,7 @@ fn a_write_during_a_load_is_not_overwritten_by_it() {
 [[group]]
 name = "note"
 key = "note:{id}"
+read_only = false
 load = "SELECT body || coalesce(pg_sleep(0.7)::text, '') FROM notes WHERE id = $1"
 as = "string"
 "#;
@@ -344,6 +347,7 @@ as = "string"
 [[group]]
 name = "row"
 key = "row:{n}"
+read_only = false
 load = "SELECT CAST($1 AS INTEGER) AS n, 'row ' || $1 AS name, NULL AS blank"
 as = "hash"
 
@@ -371,6 +375,7 @@ fn commands_load_the_current_value_before_they_change_it() {
 [[group]]
 name = "ten"
 key = "ten:{n}"
+read_only = false
 load = "SELECT CAST($1 AS INTEGER) * 10 AS ten WHERE CAST($1 AS INTEGER) < 1000"
 as = "string"
 ttl = "10m"
@@ -378,6 +383,7 @@ ttl = "10m"
 [[group]]
 name = "row"
 key = "row:{n}"
+read_only = false
 load = "SELECT CAST($1 AS INTEGER) AS n, 'row ' || $1 AS name WHERE CAST($1 AS INTEGER) < 1000"
 as = "hash"
 "#;

@@ -1,4 +1,4 @@
-//! Writes that change only the cache hide a row. They are counted, or refused by a read-only group.
+//! Writes that change only the cache hide a row. They are refused, or counted if the group allows them.
 
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
@@ -51,7 +51,8 @@ const HARMLESS: &[&str] = &[
 #[test]
 fn writes_that_hide_a_row_are_counted_and_logged_once_for_each_group() {
     let database = Database::start(SCHEMA);
-    let mut node = Forebay::with_database(&database, &groups(""), &[]);
+    let mut node =
+        Forebay::with_database(&database, &groups("read_only = false"), &["--tables=all", "--tables-read-only=false"]);
     let mut client = node.connect();
     for line in HARMLESS.iter().chain(&["SETNX name:1 x", "INCR name:1", "HDEL fields:1 none"]) {
         run(&mut client, line);
@@ -67,12 +68,13 @@ fn writes_that_hide_a_row_are_counted_and_logged_once_for_each_group() {
     run(&mut client, "SET name:1 1; SET name:1 2; SETEX name:1 100 3; INCR name:1");
     assert_eq!(client.figure("forebay", "hiding_writes"), HIDING.len() as u64 + 1, "a row is hidden only once");
     assert_eq!(node.process().output().matches("hides its row").count(), 2);
+    assert_eq!(run(&mut client, "SET users:1 x; GET users:1"), Reply::bulk("x").to_string());
 }
 
 #[test]
-fn a_read_only_group_refuses_only_writes_that_hide_a_row() {
+fn only_writes_that_hide_a_row_are_refused_by_default() {
     let database = Database::start(SCHEMA);
-    let node = Forebay::with_database(&database, &groups("read_only = true"), &["--tables=all", "--tables-read-only"]);
+    let node = Forebay::with_database(&database, &groups(""), &["--tables=all"]);
     let mut client = node.connect();
     for line in HIDING.iter().chain(&["SET users:1 x"]) {
         let reply = run(&mut client, line);
@@ -80,12 +82,22 @@ fn a_read_only_group_refuses_only_writes_that_hide_a_row() {
         assert_eq!(client.command("GET name:1"), Reply::bulk("Ann"), "{line}");
         assert_eq!(client.command("GET name:2"), Reply::NilBulk, "{line}");
     }
-    for line in HARMLESS {
+    assert!(run(&mut client, "SWAPDB 0 1").contains("hide the rows"));
+    for line in HARMLESS.iter().chain(&["SET name:online x", "SADD users:online ann", "SWAPDB 1 2"]) {
         let reply = run(&mut client, line);
         assert!(!reply.contains("ERR"), "{line} -> {reply}");
     }
     assert_eq!(client.figure("forebay", "hiding_writes_refused"), HIDING.len() as u64 + 1);
     assert_eq!(client.figure("forebay", "hiding_writes"), 0);
+}
+
+#[test]
+fn a_group_with_read_only_also_refuses_keys_that_no_row_can_have() {
+    let database = Database::start(SCHEMA);
+    let node = Forebay::with_database(&database, &groups("read_only = true"), &["--tables=all", "--tables-read-only"]);
+    for line in ["SET name:1 x", "SET name:online x", "SADD users:online ann"] {
+        assert!(run(&mut node.connect(), line).contains("read-only group"), "{line}");
+    }
 }
 
 fn groups(setting: &str) -> String {

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use forebay_origin::{Diagnostic, Invalidation, InvalidationError, TableName, nearest};
 
 use super::exclusion::Exclusion;
-use super::{PLACE, Relation, ServedTables};
+use super::{PLACE, Relation, ServedTables, WithheldTable};
 
 /// The word that selects every table.
 const ALL: &str = "all";
@@ -119,6 +119,7 @@ pub(super) struct Selected {
     pub(super) tables: Vec<Relation>,
     /// The reasons why `--tables all` leaves out tables that cannot be served.
     pub(super) passed_over: Vec<Diagnostic>,
+    pub(super) withheld: Vec<WithheldTable>,
     /// The exclusions that have no effect.
     pub(super) warnings: Vec<Diagnostic>,
     pub(super) left_out: BTreeSet<Place>,
@@ -163,7 +164,9 @@ impl TableSelection {
             if !(is_named || is_included) || !self.leave_out(&mut relation, &mut selected.left_out) {
                 continue;
             }
-            match relation.obstacle() {
+            let obstacle = relation.obstacle();
+            selected.withheld.extend(obstacle.as_ref().and_then(|obstacle| WithheldTable::of(&relation, obstacle)));
+            match obstacle {
                 None => selected.tables.push(relation),
                 Some(obstacle) if is_named => diagnostics.push(obstacle),
                 Some(obstacle) => selected.passed_over.push(obstacle),

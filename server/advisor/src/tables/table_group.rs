@@ -2,6 +2,7 @@
 
 use forebay_origin::internals::Spelling;
 use forebay_origin::{Diagnostic, GroupConfig, Invalidation, KeyPattern, KeyTypes, PatternError, Shape, TableName};
+use serde::{Deserialize, Serialize};
 
 use super::relation::{Column, OWN_GROUP, Relation};
 use super::{PLACE, UNFOLLOWED_TTL};
@@ -39,6 +40,32 @@ pub(super) struct TableGroup {
     pub(super) group: GroupConfig,
     /// True if its policies depend on something whose changes no feed reports.
     pub(super) has_blind_spots: bool,
+}
+
+/// A table that `--tables` selects, but does not serve. Reads of its rows fail, because nil would
+/// say that they do not exist.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WithheldTable {
+    /// The name with which its keys begin.
+    pub name: String,
+    /// The pattern of its keys.
+    pub key: String,
+    pub key_types: KeyTypes,
+    /// The reason, and a remedy.
+    pub reason: String,
+}
+
+impl WithheldTable {
+    pub fn new(group: &GroupConfig, reason: String) -> WithheldTable {
+        let (name, key_types) = (group.name.clone(), group.key_types.clone().unwrap_or_default());
+        WithheldTable { name, key: group.key.to_string(), key_types, reason }
+    }
+
+    /// `None` if no key can name a row of the table.
+    pub(super) fn of(relation: &Relation, Diagnostic { problem, hint, .. }: &Diagnostic) -> Option<WithheldTable> {
+        let group = group(relation, &[]).ok().filter(|_| !relation.key().is_empty())?;
+        Some(WithheldTable::new(&group, format!("{problem}; {hint}")))
+    }
 }
 
 /// The groups of tables. `own` has the groups that the user has configured. A table gets no group

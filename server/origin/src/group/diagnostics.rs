@@ -215,7 +215,7 @@ fn check_reads(group: &GroupConfig) -> Option<Diagnostic> {
 
 /// Checks that `read_only` and `compress` fit the group's other settings.
 fn check_switches(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
-    if group.is_read_only && group.write != WriteStrategy::None {
+    if group.read_only == Some(true) && group.write != WriteStrategy::None {
         let problem = "it forbids the writes that `write` sends to the database";
         diagnostics.push(group.diagnostic("read_only", problem, "leave one of them out"));
     }

@@ -59,8 +59,8 @@ impl GroupConfig {
                 set("feed", &Quoted(feed.as_str()));
             }
         }
-        if self.is_read_only {
-            set("read_only", &true);
+        if let Some(read_only) = self.read_only {
+            set("read_only", &read_only);
         }
         if self.compresses {
             set("compress", &true);

@@ -26,13 +26,14 @@ impl CacheOnlyGroup {
         self.0.name()
     }
 
-    pub fn is_read_only(&self) -> bool {
-        self.0.rules.group.is_read_only
+    /// As [`crate::GroupConfig::read_only`].
+    pub fn read_only(&self) -> Option<bool> {
+        self.0.rules.group.read_only
     }
 
-    /// True if `--tables` has made the group.
-    pub fn is_of_table(&self) -> bool {
-        self.0.rules.group.is_of_table
+    /// The setting that allows the writes that hide the group's rows.
+    pub fn opt_in(&self) -> &'static str {
+        if self.0.rules.group.is_of_table { "--tables-read-only=false" } else { "read_only = false" }
     }
 
     /// Counts a write that has hidden a row, and returns the new count.

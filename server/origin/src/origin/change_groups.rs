@@ -89,7 +89,7 @@ impl Origin {
             let gone: Vec<_> =
                 before.all().iter().filter(|served| after.served(served.id).is_none()).map(Arc::clone).collect();
             self.has_groups.store(!after.is_empty(), Relaxed);
-            self.has_read_only.store(after.iter().any(|group| group.is_read_only), Relaxed);
+            self.has_read_only.store(after.iter().any(GroupConfig::guards_rows), Relaxed);
             self.has_current_reads.store(after.iter().any(|group| group.reads == Reads::Current), Relaxed);
             self.writes.store(after.iter().any(|group| group.write != WriteStrategy::None), Relaxed);
             self.groups.store(Arc::new(after));

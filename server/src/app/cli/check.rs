@@ -187,6 +187,13 @@ impl fmt::Display for Findings {
                 writeln!(f, "    {sentence}")?;
             }
         }
+        if self.groups.iter().any(|group| group.guards_rows() && group.read_only.is_none()) {
+            writeln!(
+                f,
+                "  groups without `write` refuse writes such as SET to their rows; `read_only = false` or \
+                 --tables-read-only=false allows them, and `hiding_writes` in INFO forebay counts them"
+            )?;
+        }
         let count = self.groups.len();
         let groups = if count == 1 { "group is" } else { "groups are" };
         writeln!(f, "ok: the origin answers, and {count} {groups} prepared")

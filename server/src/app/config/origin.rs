@@ -48,7 +48,7 @@ pub(super) fn read_origin(reader: &mut SettingsReader<'_>) -> Option<OriginConfi
     origin.feed_down_ttl = reader.value("feed-down-ttl", parse::time_above_zero);
     origin.is_feed_required = reader.value("feed-required", parse::switch);
     origin.tables_use_triggers = reader.value("feed", parse::uses_triggers);
-    origin.tables_are_read_only = reader.value("tables-read-only", parse::switch);
+    origin.tables_read_only = reader.optional("tables-read-only", parse::switch);
     origin.tables_reads = reader.value("tables-reads", parse::reads);
     origin.kafka = read_kafka(reader);
     if origin.batch_window >= origin.load_timeout {

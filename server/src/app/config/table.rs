@@ -419,8 +419,9 @@ static SETTINGS: &[Setting] = &[
         Topic::Origin,
         "tables-read-only",
         "",
-        "false",
-        "Refuse writes such as SET users:42, which would hide a row of --tables; DEL stays allowed",
+        "",
+        "Without it, writes such as SET users:42 are refused, because they would hide a row of --tables; DEL works. \
+         With false, they are allowed. With true, keys that no row can have are refused, too",
     )
     .of_nodes(NO_LOADS),
     Setting::new(

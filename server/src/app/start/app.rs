@@ -357,6 +357,7 @@ fn with_topics(core: Arc<Core>, config: &Config, origin: Option<Arc<Origin>>, op
     let groups = Agreement::new(
         &config.groups,
         config.tables.clone(),
+        config.withheld_tables.clone(),
         config.tables_log.clone(),
         config.identity.data_dir.as_deref(),
     );

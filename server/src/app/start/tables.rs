@@ -35,7 +35,10 @@ pub async fn with_table_groups(config: &Config) -> Result<(Config, Option<Served
     let tables = Some(selection.after(&served));
     let tables_log = report_lines(&served).into_iter().map(|(_, line)| line).collect();
     let groups: Vec<GroupConfig> = config.groups.iter().chain(&served.groups).cloned().collect();
-    Ok((Config { groups, tables, tables_log, ..config.clone() }, Some(served)))
+    Ok((
+        Config { groups, tables, tables_log, withheld_tables: served.withheld.clone(), ..config.clone() },
+        Some(served),
+    ))
 }
 
 /// Logs the tables that are not served, and those that could have a better feed.
@@ -73,12 +76,12 @@ async fn wait_for_tables(
         match serve_tables(origin, selection, own).await {
             Ok(served) => return Ok(served),
             Err(TablesError::Unreachable(diagnostic)) if began.elapsed() < DATABASE_WAIT => {
-                if let Some(groups) = saved.take().and_then(|file| file.read()) {
+                if let Some(saved) = saved.take().and_then(|file| file.read()) {
                     warn!(
                         "--tables serves the tables of the last run until the database answers: {}",
                         diagnostic.problem
                     );
-                    return Ok(ServedTables::unlisted(origin, groups, own));
+                    return Ok(ServedTables::unlisted(origin, saved, own));
                 }
                 if !is_reported {
                     warn!("--tables waits up to {DATABASE_WAIT:?} for the database: {}", diagnostic.problem);

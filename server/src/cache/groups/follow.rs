@@ -182,7 +182,9 @@ pub(in crate::cache) async fn replace(
 ) -> Result<(), Vec<Diagnostic>> {
     let _change = cache.groups.invalidated.keep_marks();
     revalidate_all(cache);
+    cache.groups.withheld.add(sources);
     origin.replace(sources.groups(), sources.version).await?;
+    cache.groups.withheld.follow(sources);
     revalidate_all(cache);
     held::report(cache, sources);
     cache.groups.needs_key_types.notify_one();

@@ -5,11 +5,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crc::{CRC_32_ISCSI, Crc};
-use forebay_advisor::TableSelection;
+use forebay_advisor::{ServedTables, TableSelection, WithheldTable};
 use forebay_cluster::{Release, files};
 use forebay_origin::{GroupConfig, KeyTypes, parse_groups};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
+
+use super::Sources;
 
 const FILE: &str = "tables";
 
@@ -27,6 +29,8 @@ pub struct SavedTables {
 struct Content {
     selection: String,
     groups: Vec<SavedGroup>,
+    #[serde(default)]
+    withheld: Vec<WithheldTable>,
 }
 
 /// A group, and the parts of it that TOML lacks.
@@ -44,24 +48,28 @@ impl SavedTables {
     }
 
     /// `None` without a file for this selection, because another one may leave out a secret column.
-    pub fn read(&self) -> Option<Vec<GroupConfig>> {
+    pub fn read(&self) -> Option<ServedTables> {
         let bytes = std::fs::read(&self.path).ok()?;
-        let Some((selection, groups)) = parse(&bytes) else {
+        let Some((selection, tables)) = parse(&bytes) else {
             warn!(file = %self.path.display(), "the saved list of tables is damaged, so the node needs the database to start");
             return None;
         };
-        (selection == self.selection).then_some(groups)
+        (selection == self.selection).then_some(tables)
     }
 
     /// A failure is only logged, because the node works without the file.
-    pub(super) async fn write(&self, groups: &[GroupConfig]) {
+    pub(super) async fn write(&self, Sources { tables, withheld, .. }: &Sources) {
         let saved = |group: &GroupConfig| SavedGroup {
             toml: group.to_toml(),
             is_secured: group.is_secured,
             key_types: group.key_types.clone(),
             qualified_load: group.qualified_load.clone(),
         };
-        let content = Content { selection: self.selection.clone(), groups: groups.iter().map(saved).collect() };
+        let content = Content {
+            selection: self.selection.clone(),
+            groups: tables.iter().map(saved).collect(),
+            withheld: withheld.clone(),
+        };
         let (json, path) = (serde_json::to_string(&content).unwrap_or_default(), self.path.clone());
         let text = format!("{} {:08x}\n{json}", Release::current(), CHECKSUM.checksum(json.as_bytes()));
         let stored = forebay_platform::spawn_blocking(move || files::store(&path, text.as_bytes())).await;
@@ -71,13 +79,13 @@ impl SavedTables {
     }
 }
 
-fn parse(bytes: &[u8]) -> Option<(String, Vec<GroupConfig>)> {
+fn parse(bytes: &[u8]) -> Option<(String, ServedTables)> {
     let (head, json) = str::from_utf8(bytes).ok()?.split_once('\n')?;
     let is_intact = head.ends_with(&format!(" {:08x}", CHECKSUM.checksum(json.as_bytes())));
-    let Content { selection, groups } = serde_json::from_str(json).ok().filter(|_| is_intact)?;
+    let Content { selection, groups, withheld } = serde_json::from_str(json).ok().filter(|_| is_intact)?;
     let group = |SavedGroup { toml, is_secured, key_types, qualified_load }| {
         let group = parse_groups(&toml, FILE).ok()?.pop()?;
         Some(GroupConfig { is_of_table: true, is_secured, key_types, qualified_load, ..group })
     };
-    Some((selection, groups.into_iter().map(group).collect::<Option<_>>()?))
+    Some((selection, ServedTables::of(groups.into_iter().map(group).collect::<Option<_>>()?, withheld)))
 }

@@ -108,16 +108,18 @@ async fn announce(cache: &Cache) -> bool {
     is_known || member.membership.propose(StateChange::record([Subject::Tables.fact(text)])).await.is_ok()
 }
 
-/// The hashes of this node's groups of tables. The text is never empty, which stands for no
-/// announcement.
+/// The hashes of this node's groups of tables, and of the tables that it withholds. The text is never
+/// empty, which stands for no announcement.
 async fn announcement(cache: &Cache) -> String {
-    cache.groups.sources.lock().await.tables.iter().fold("groups".to_owned(), |text, group| text + " " + &hash(group))
+    let sources = cache.groups.sources.lock().await;
+    let withheld = sources.withheld.iter().map(|table| format!("{:x}", HASH.checksum(table.key.as_bytes())));
+    sources.tables.iter().map(hash).chain(withheld).fold("groups".to_owned(), |text, hash| text + " " + &hash)
 }
 
 fn hash(group: &GroupConfig) -> String {
     // Nodes differ in `--tables-read-only` and `--tables-reads` while a rolling restart changes them.
     let mut group = group.clone();
-    (group.is_read_only, group.reads) = (false, Reads::Cached);
+    (group.read_only, group.reads) = (None, Reads::Cached);
     format!("{:x}", HASH.checksum(group.to_toml().as_bytes()))
 }
 
@@ -181,8 +183,8 @@ async fn list(driver: &CacheDriver, origin: &Origin, announced: Option<&str>) ->
     }
     let mut sources = cache.groups.sources.lock().await;
     let tables = usable(&served.groups, &sources.tables, announced);
-    if log_differences(&sources, &tables) {
-        let changed = Sources { tables, ..sources.clone() };
+    if log_differences(&sources, &tables) || sources.withheld != served.withheld {
+        let changed = Sources { tables, withheld: served.withheld.clone(), ..sources.clone() };
         replace(cache, origin, &changed).await?;
         *sources = changed;
         drop(sources);
@@ -196,7 +198,7 @@ async fn save(cache: &Cache) {
     // The lock is held, so that no earlier list replaces a later one.
     let sources = cache.groups.sources.lock().await;
     if let Some(file) = &cache.groups.saved_tables {
-        file.write(&sources.tables).await;
+        file.write(&sources).await;
     }
 }
 

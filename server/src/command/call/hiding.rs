@@ -1,10 +1,12 @@
-//! Counts or refuses the writes that hide a row.
+//! Keeps commands from hiding a row: by a write of its key, or by a reply that it does not exist.
 //!
-//! If a group has no write strategy, a client's write of one of its keys changes only the cache.
-//! Reads then get the client's value instead of the row. The usual cause is cache-aside code that
-//! was left in an application. Removals and deadlines hide nothing: the next load gets the row.
+//! If a group has no write strategy, a client's write of one of its keys would change only the cache.
+//! Reads would then get the client's value instead of the row. The usual cause is cache-aside code that
+//! was left in an application. Such writes are refused, or counted if the group allows them. Removals
+//! and deadlines hide nothing: the next load gets the row.
 
-use forebay_origin::{CacheOnlyGroup, shown_key};
+use forebay_cluster::levels;
+use forebay_origin::{CacheOnlyGroup, KeyKind, shown_key};
 use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace};
 use tracing::warn;
@@ -20,7 +22,7 @@ impl KeyedRequest<'_> {
     /// As [`Self::run_with_events`], and counts the rows that the command hides.
     ///
     /// # Errors
-    /// When the command fails, or would write a key of a read-only group.
+    /// When the command fails, would write a key of a read-only group, or reads a row that is withheld.
     #[inline(always)]
     pub fn run_guarded(
         self,
@@ -30,18 +32,41 @@ impl KeyedRequest<'_> {
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
         if self.command.may_hide_rows && node.cache.origin.as_ref().is_some_and(|origin| origin.has_read_only()) {
-            self.for_each_row(node, session, |_, _| {})?;
+            self.for_each_row(node, session, keyspace, |_, _, _| {})?;
         }
         let before = keyspace.first_changes();
         self.run_with_events(node, session, keyspace, reply)?;
         // A further write of a client's value hides nothing new, and so needs no search for its group.
         if self.command.may_hide_rows && keyspace.first_changes() != before && node.cache.reads_through() {
             // If a group has just become read-only, this write has come first.
-            let _too_late = self.for_each_row(node, session, |key, group| {
-                if keyspace.peek(key).is_some_and(|entry| entry.fill().is_none()) {
+            let _too_late = self.for_each_row(node, session, keyspace, |keyspace, key, group| {
+                if is_written(keyspace, key) {
                     count(group, self.command, key);
                 }
             });
+        }
+        if keyspace.missed() && node.cache.groups.withheld.exist() {
+            return self.refuse_withheld(node, keyspace);
+        }
+        Ok(())
+    }
+
+    /// Fails if the command has found no value for a row of a table that is not served. Rows are
+    /// strings, so commands for other types concern the application's own keys, as writes do.
+    #[cold]
+    fn refuse_withheld(self, node: &Node, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
+        let spec = self.command.spec;
+        let reads_rows = spec.flags.contains(Flags::READONLY)
+            && spec.categories.intersects(Categories::STRING | Categories::KEYSPACE)
+            && spec.loads(self.args);
+        for key in self.keys.iter().filter(|key| reads_rows && key.db() == 0) {
+            if keyspace.peek(key).is_none()
+                && !node.cache.is_in_group(key.bytes())
+                && let Some(reason) = node.cache.groups.withheld.reason(key.bytes())
+            {
+                let reason = reason.replace(['\r', '\n'], " ");
+                return Err(format!("ORIGINERR the row {} is not served: {reason}", shown_key(key.bytes())).into());
+            }
         }
         Ok(())
     }
@@ -52,7 +77,8 @@ impl KeyedRequest<'_> {
         self,
         node: &Node,
         session: &Session,
-        mut visit: impl FnMut(&Key<'_>, &CacheOnlyGroup),
+        keyspace: &mut Keyspace<'_>,
+        mut visit: impl FnMut(&mut Keyspace<'_>, &Key<'_>, &CacheOnlyGroup),
     ) -> Result<(), CommandError> {
         if !self.keys.iter().any(|key| node.cache.is_in_group(key.bytes())) {
             return Ok(());
@@ -60,9 +86,9 @@ impl KeyedRequest<'_> {
         let spec = self.command.spec;
         for (key, (_, uses)) in self.keys.iter().zip(spec.key_uses(self.args).unwrap_or_default()) {
             if spec.may_leave_value(uses)
-                && let Some(group) = admit(node, session, key)?
+                && let Some(group) = admit(node, session, key, || is_written(keyspace, key))?
             {
-                visit(key, &group);
+                visit(keyspace, key, &group);
             }
         }
         Ok(())
@@ -76,7 +102,7 @@ impl Call<'_> {
     /// # Errors
     /// When the key belongs to a read-only group.
     pub fn guard_target(&self, key: &Key<'_>) -> Result<(), CommandError> {
-        if let Some(group) = admit(self.node, self.session, key)? {
+        if let Some(group) = admit(self.node, self.session, key, || false)? {
             count(&group, self.command, key);
         }
         Ok(())
@@ -100,32 +126,48 @@ impl Spec {
 }
 
 /// The group whose row a write of `key` would hide, or an error if that group is read-only.
-fn admit(node: &Node, session: &Session, key: &Key<'_>) -> Result<Option<CacheOnlyGroup>, CommandError> {
+fn admit(
+    node: &Node,
+    session: &Session,
+    key: &Key<'_>,
+    is_written: impl FnOnce() -> bool,
+) -> Result<Option<CacheOnlyGroup>, CommandError> {
     // A replica must repeat each write that the owner has accepted, whatever its own groups say.
     let origin = node.cache.origin.as_ref().filter(|_| key.db() == 0 && !session.caller.is_replaying);
-    match origin.and_then(|origin| origin.cache_only_group(key.bytes())) {
-        Some(group) if group.is_read_only() => {
-            group.count_refusal();
-            Err(CommandError::from(format!(
-                "ERR the key {} belongs to the read-only group {:?}, which loads it from the database: remove this \
-                 write and change the row there, or use DEL to have it loaded again",
-                shown_key(key.bytes()),
-                group.name()
-            )))
+    let Some(group) = origin.and_then(|origin| origin.cache_only_group(key.bytes())) else { return Ok(None) };
+    let kind = node.cache.kind_of(key.bytes()).unwrap_or(KeyKind::Own);
+    let is_on_by_default = || node.member().is_none_or(|member| member.has_level(levels::READ_ONLY_ROWS));
+    let code = match (group.read_only(), kind) {
+        (Some(true), _) => "ERR",
+        (None, KeyKind::Row) if is_on_by_default() => "ERR",
+        // A key that a client has written before hides nothing new, and is probably the application's own.
+        (None, KeyKind::Unknown) if is_on_by_default() && !is_written() => {
+            "ORIGINDOWN until the database has described its group, Forebay assumes that"
         }
-        group => Ok(group.filter(|_| node.cache.may_be_row(key.bytes()))),
-    }
+        _ => return Ok((kind != KeyKind::Own).then_some(group)),
+    };
+    group.count_refusal();
+    Err(CommandError::from(format!(
+        "{code} the key {} belongs to the read-only group {:?}, which loads it from the database: remove this write \
+         and change the row there, or use DEL to have it loaded again. {} allows such writes",
+        shown_key(key.bytes()),
+        group.name(),
+        group.opt_in()
+    )))
+}
+
+/// True if the key has a client's value.
+fn is_written(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
+    keyspace.peek(key).is_some_and(|entry| entry.fill().is_none())
 }
 
 fn count(group: &CacheOnlyGroup, command: &Command, key: &Key<'_>) {
     if group.count_write() == 1 {
         warn!(
             command = command.full_name,
-            "a write of {} hides its row in group {:?}: remove leftover cache-aside code, or refuse such writes with \
-             {}. Further ones are only counted",
+            "a write of {} hides its row in group {:?}, which allows that. Further ones are only counted",
             shown_key(key.bytes()),
-            group.name(),
-            if group.is_of_table() { "--tables-read-only" } else { "read_only = true" }
+            group.name()
         );
     }
 }

@@ -57,21 +57,10 @@ impl Facts {
         let groups = origin.groups();
         match groups.rules_of(key.bytes()) {
             Some(rules) => self.group(&call.node.cache, rules),
-            None if call
-                .node
-                .cache
-                .groups
-                .held
-                .lock()
-                .keys()
-                .any(|table| key.bytes().starts_with(format!("{table}:").as_bytes())) =>
-            {
-                self.no_group(
-                    "its table is held back, because existing keys could be its rows",
-                    "see `forebay groups release`",
-                );
-            }
-            None => self.nearest_group(&groups, key),
+            None => match call.node.cache.groups.withheld.reason(key.bytes()) {
+                Some(reason) => self.no_group(&reason, "reads of its rows fail until the table is served"),
+                None => self.nearest_group(&groups, key),
+            },
         }
     }
 

@@ -11,6 +11,9 @@ use crate::redis::tracking;
 
 const DANGEROUS: Categories = Categories::KEYSPACE.union(Categories::DANGEROUS);
 const ALL_SHARDS_SUCCEED: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
+const HIDES_ROWS: &str =
+    "ERR SWAPDB is not allowed with database 0, because other keys could then hide the rows of its read-only groups";
+
 const NO_SWAP: &str = "ERR SWAPDB is not allowed in cluster mode";
 
 pub(crate) const TABLE: &[Spec] = &[
@@ -117,6 +120,9 @@ fn swapdb(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.int(1).map_err(|_| CommandError::text("ERR invalid first DB index"))?;
     call.int(2).map_err(|_| CommandError::text("ERR invalid second DB index"))?;
     let (first, second) = (call.database(1)?, call.database(2)?);
+    if (first == 0) != (second == 0) && call.node.cache.origin.as_ref().is_some_and(|origin| origin.has_read_only()) {
+        return Err(CommandError::text(HIDES_ROWS));
+    }
     let log = call.node.snapshots.active_log();
     call.node.store.swap_and(first, second, &|| log.into_iter().for_each(|log| log.note_gap()));
     if log.is_some_and(|log| log.delays_replies()) {

@@ -76,7 +76,7 @@ fn group_of_row(origin: &Origin, key: &[u8]) -> Option<GroupId> {
     let groups = origin.groups();
     let (rules, kind) = groups.classify(key)?;
     let is_in_database = match rules.group.write {
-        WriteStrategy::None => rules.group.change_feed().is_some() || rules.group.is_read_only,
+        WriteStrategy::None => rules.group.change_feed().is_some() || rules.group.read_only == Some(true),
         strategy => strategy != WriteStrategy::Behind,
     };
     (kind == KeyKind::Row && is_in_database && !rules.group.is_learned()).then_some(groups.matches(key)?.group)

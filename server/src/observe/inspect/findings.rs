@@ -226,12 +226,13 @@ impl Findings {
                 let advice = format!("{CHECK} The last error: {}", error.message);
                 self.add(Level::Error, &format!("The loads of the group `{}` fail", group.name), &advice);
             }
-            if status.last_hiding_write.is_some_and(|at| at.elapsed() < REPORT_PERIOD) && !group.is_read_only {
-                let setting = if group.is_of_table { "--tables-read-only" } else { "read_only = true" };
+            if status.last_hiding_write.is_some_and(|at| at.elapsed() < REPORT_PERIOD) && group.read_only != Some(true)
+            {
+                let setting = if group.is_of_table { "--tables-read-only=false" } else { "read_only = false" };
                 let problem =
                     format!("Clients have written keys of the group `{}`, which hides their rows", group.name);
                 let advice = format!(
-                    "Remove the leftover cache-aside code, and `DEL` the keys. `{setting}` refuses such writes"
+                    "Remove the leftover cache-aside code, and `DEL` the keys. Without `{setting}`, such writes are refused"
                 );
                 self.add(Level::Warning, &problem, &advice);
             }

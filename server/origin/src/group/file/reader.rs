@@ -89,7 +89,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
             invalidated_by: if is_auto { Vec::new() } else { self.invalidated_by() },
             feed: self.feed(),
             reads: self.reads(),
-            is_read_only: self.switch("read_only"),
+            read_only: self.value("read_only").is_some().then(|| self.switch("read_only")),
             compresses: self.switch("compress"),
             places: self.places(),
             // This is evaluated last, so a group without `key` or `load` still gets the errors above.
