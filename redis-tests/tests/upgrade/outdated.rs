@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
@@ -47,7 +47,12 @@ fn an_outdated_cluster_is_refused_until_it_has_finished_its_upgrade_to_the_last_
     node.restart();
     cluster.await_settled();
 
+    let seed = format!("{}:{}", cluster.nodes[1].host(), PORTS.peer);
+    let check = |cluster: &mut Cluster| cluster.run(&["check", "--join", &seed, "--maxmemory", "1gb"]);
+    let refusal = check(&mut cluster).expect_err("the upgrade is not finished");
+    assert!(refusal.contains("finish-upgrade") && refusal.contains("answers OOM"), "{refusal}");
     cluster.command(0, &["finish-upgrade"]).expect("all nodes have the last release");
+    check(&mut cluster).expect("only warnings remain");
     for node in 0..newcomer {
         replace(&mut cluster.nodes[node], &forebay_binary());
         cluster.await_settled();

@@ -53,7 +53,7 @@ fn a_cluster_with_only_a_password_gets_a_secret_and_is_then_upgraded() {
     cluster.command(0, &["finish-upgrade", "--cluster-secret", SECRET]).expect("all nodes are upgraded");
 }
 
-fn await_settled_with_password(cluster: &Cluster) {
+pub(super) fn await_settled_with_password(cluster: &Cluster) {
     cluster.nodes.iter().chain(&cluster.frontends).for_each(NodeProcess::await_ready);
     let is_settled = |node| logged_in(node, "x").info("cluster", "cluster_settled").as_deref() == Some("1");
     assert!(eventually(TIMEOUT, || cluster.nodes.iter().all(is_settled)), "the cluster does not settle");

@@ -266,6 +266,7 @@ impl Config {
         let (aclfile, demands_login) = read_aclfile(reader, file.as_ref(), requirepass.is_some());
         let tls = read_tls(reader);
         let role = ClusterRole::read(reader);
+        let appendonly = reader.appendonly(role.member().is_some());
         let peer_tls = read_peer_tls(reader);
         let insecure = reader.value("insecure", parse::switch);
         let demands_tls = tls.as_ref().is_some_and(|tls| !tls.is_optional);
@@ -279,7 +280,7 @@ impl Config {
             listeners,
             postgres,
             port_offset: reader.port_offset(),
-            appendonly: reader.appendonly(role.member().is_some()),
+            appendonly,
             identity,
             role,
             peer_tls,
@@ -319,7 +320,7 @@ impl Config {
             disabled_commands: reader.all("disable-commands", disabled::commands).concat(),
             http_hosts: reader.all("http-host", parse::host),
             grace: reader.value("grace", parse::time),
-            save: reader.save_interval(),
+            save: reader.save_interval(appendonly),
             restore_wait: reader.value("restore-wait", parse::time),
             log: LogConfig {
                 level: reader.value("log-level", parse::log_level),

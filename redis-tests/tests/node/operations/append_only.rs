@@ -240,7 +240,7 @@ fn a_full_disk_refuses_writes_until_it_has_room_and_loses_none() {
 fn a_disk_that_hangs_holds_up_writes_but_no_reads() {
     for fsync in ["always", "everysec"] {
         let (data, disk) = (TempDir::new().unwrap(), FaultyDisk::build());
-        let node = start_on(&disk, data.path(), &format!("--appendonly yes --appendfsync {fsync}"));
+        let node = start_on(&disk, data.path(), &format!("--appendonly yes --appendfsync {fsync} --on-unsure error"));
         let (mut writer, mut reader) = (node.connect(), node.connect());
         run(&mut writer, "SET key old; WAITAOF 1 0 0");
         disk.slow_down(&data.path().join("appendonly.log"), 10 * TIMEOUT);

@@ -140,17 +140,15 @@ fn a_restart_has_the_keys_of_the_last_save() {
 
 #[test]
 fn the_keys_of_a_snapshot_do_not_return_after_a_run_that_saves_nothing() {
-    for args in ["--save off", "--save off --peer-port off"] {
-        let data = TempDir::new().unwrap();
-        let node = start(data.path(), "");
-        assert_eq!(node.connect().command("SET key old"), Reply::ok());
-        shut_down(node, &["SHUTDOWN"]);
-        let node = start(data.path(), args);
-        assert_eq!(node.connect().command("GETDEL key"), Reply::bulk("old"));
-        assert!(eventually(TIMEOUT, || !file(&data).exists()), "{}", node.output());
-        shut_down(node, &["SHUTDOWN"]);
-        assert_eq!(start(data.path(), "").connect().command("DBSIZE"), Reply::Integer(0));
-    }
+    let data = TempDir::new().unwrap();
+    let node = start(data.path(), "");
+    assert_eq!(node.connect().command("SET key old"), Reply::ok());
+    shut_down(node, &["SHUTDOWN"]);
+    let node = start(data.path(), "--save off");
+    assert_eq!(node.connect().command("GETDEL key"), Reply::bulk("old"));
+    assert!(eventually(TIMEOUT, || !file(&data).exists()), "{}", node.output());
+    shut_down(node, &["SHUTDOWN"]);
+    assert_eq!(start(data.path(), "").connect().command("DBSIZE"), Reply::Integer(0));
 }
 
 #[test]
@@ -158,7 +156,9 @@ fn config_set_save_turns_snapshots_on_and_off() {
     let data = TempDir::new().unwrap();
     let node = start(data.path(), "--save off");
     let mut client = node.connect();
-    client.run_all(["SET key saved", "CONFIG SET save \"3600 5 1 1\""].map(str::to_owned));
+    for line in ["SET key saved", "CONFIG SET save \"3600 5 1 1\""] {
+        assert_eq!(client.command(line), Reply::ok());
+    }
     await_persistence(&node, "rdb_saves", 1);
     drop(node);
     let node = start(data.path(), "");

@@ -1,6 +1,7 @@
 //! `forebay check`: finds the errors of a configuration before a node starts with it.
 
 mod applied;
+mod upgrade;
 
 use std::collections::HashSet;
 use std::fmt;
@@ -43,7 +44,11 @@ pub struct Findings {
 /// If the cluster has applied groups, it checks both these and the configured ones.
 pub async fn check(config: &Config) -> Findings {
     let mut configured = check_configured(config).await;
-    let applied = applied::find(config).await.unwrap_or_else(|warning| {
+    let running = applied::running_state(config).await;
+    let state = running.as_ref().ok().and_then(Option::as_ref);
+    configured.diagnostics.extend(state.and_then(upgrade::obstacle));
+    configured.advice.extend(upgrade::refusals(config, state));
+    let applied = applied::find(config, &running).unwrap_or_else(|warning| {
         configured.advice.extend(config.origin.is_some().then_some(warning));
         None
     });

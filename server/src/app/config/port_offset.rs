@@ -34,15 +34,16 @@ impl SettingsReader<'_> {
     }
 
     /// Snapshots need a data directory.
-    pub(super) fn save_interval(&mut self) -> Option<std::time::Duration> {
+    /// The append-only log has all keys, and saves its own snapshots.
+    pub(super) fn save_interval(&mut self, appendonly: bool) -> Option<std::time::Duration> {
         let interval = self.value("save", parse::save_interval)?;
-        if self.data_dir().is_none() {
-            if self.optional("save", parse::text).is_some() {
+        match (self.optional("save", parse::text).is_some(), self.data_dir().is_some()) {
+            (true, false) => {
                 self.refuse("save", BadValue::new("snapshots need a data directory", "set --data-dir, or --save off"));
+                None
             }
-            return None;
+            (is_given, has_directory) => (is_given || has_directory && !appendonly).then_some(interval),
         }
-        Some(interval)
     }
 
     /// The log needs a data directory, and the records that only a member of a cluster makes.

@@ -100,7 +100,7 @@ static SETTINGS: &[Setting] = &[
         "save",
         "TIME",
         "5m",
-        "Save a snapshot in the data directory at this interval and at a shutdown, so that keys survive a restart; or off",
+        "Save a snapshot in the data directory at this interval and at a shutdown, so that keys survive a restart; or off, which is the default with --appendonly",
     )
     .of_nodes(NO_DATA),
     Setting::new(
