@@ -252,10 +252,7 @@ impl Faults {
                 set_housekeeping(world, false);
                 self.after(length, || set_housekeeping(world, true));
             }
-            Fault::DatabaseCut => {
-                world.links.borrow_mut().cut(machine.name, database::HOST, length);
-                database.reachable_since = database.reachable_since.max(end);
-            }
+            Fault::DatabaseCut => world.links.borrow_mut().cut(machine.name, database::HOST, length),
             _ => drop(self.under_way.spawn_local(operator::change_groups(world))),
         }
     }

@@ -81,6 +81,8 @@ pub struct OriginConfig {
     /// The longest lifetime of a group's entries while no feed reports its changes. It is also the
     /// time for which a feed may fail before this applies.
     pub feed_down_ttl: Duration,
+    /// The `stale_if_error` of the groups that have none.
+    pub stale_if_error: Option<Duration>,
     /// True if a node must not start unless its feeds can run.
     pub is_feed_required: bool,
     /// The `read_only` of the groups of `--tables`.
@@ -122,6 +124,7 @@ impl OriginConfig {
             feed_max_retained: 4 << 30,
             replica_identity: ReplicaIdentity::Full,
             feed_down_ttl: Duration::from_secs(10),
+            stale_if_error: None,
             is_feed_required: false,
             tables_read_only: None,
             tables_reads: Reads::Cached,

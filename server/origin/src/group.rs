@@ -210,7 +210,7 @@ pub struct GroupConfig {
     pub refresh: Refresh,
     /// The query for the captures of the keys that are loaded in advance.
     pub preload: Option<String>,
-    /// How long an expired value is served while the origin does not answer; `None`: not at all.
+    /// How long an old value is served while the origin does not answer; `None`: as the node says.
     pub stale_if_error: Option<Duration>,
     /// The effect of a client's write on the origin.
     pub write: WriteStrategy,

@@ -66,9 +66,9 @@ fn feed_required_refuses_to_start_without_the_feed() {
 }
 
 #[test]
-fn entries_keep_their_lifetime_while_the_database_is_down() {
+fn stale_if_error_keeps_entries_while_the_database_is_down() {
     let mut database = Database::start(SCHEMA);
-    let server = Forebay::with_database(&database, &products::invalidated_group(""), &SHORT);
+    let server = Forebay::with_database(&database, &products::invalidated_group("stale_if_error = '1h'"), &SHORT);
     server.await_feed("wal");
     database.await_confirmation();
     let mut client = server.connect();

@@ -1,12 +1,13 @@
 //! The database refuses logins, ends long transactions, or is down while a node starts.
 
+use forebay_redis_tests::cluster::balancer::Balancer;
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::process::{eventually, free_ports, loopback};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions, ForebayPorts, forebay_command};
 use forebay_test_postgres::PoolMode;
 
-use super::{FEEDS, Guest, TIMEOUT, USERS, names};
+use super::{FEEDS, Guest, TIMEOUT, USERS, group, names};
 use crate::postgres::hosted::force_tls;
 
 const SHORT: [&str; 2] = ["--feed-down-ttl", "1s"];
@@ -20,6 +21,29 @@ fn assert_old_value_ends(mut guest: Guest, refuse_logins: impl FnOnce(&mut Datab
         .sql("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name ~ '^forebay'");
     guest.database.sql("UPDATE users SET name = 'Eva'");
     assert!(eventually(TIMEOUT, || guest.get("users:1").is_error("ORIGINDOWN")));
+}
+
+#[test]
+fn the_limit_holds_for_a_node_that_is_cut_off_unless_a_group_allows_old_rows() {
+    let database = Database::start(USERS);
+    let route = Balancer::before(vec![loopback(database.port())]);
+    let url = format!("postgres://postgres@{}/postgres", route.address());
+    let allowing = |name, more| group(name, "SELECT name FROM users WHERE id = $1", &format!("invalidated_by = 'auto'\n{more}"));
+    let groups = allowing("users", "stale_if_error = '0s'") + &allowing("brief", "stale_if_error = '1s'") + &allowing("old", "");
+    let mut guest = Guest::at(database, &url, &groups, &["--feed-down-ttl", "5s", "--stale-if-error", "1h"]);
+    for key in ["users:1", "brief:1", "old:1"] {
+        guest.client.await_reply(&format!("TTL {key}"), &Reply::Integer(-1));
+    }
+    let [closed] = free_ports();
+    route.lead_to(loopback(closed));
+    guest.database.sql("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name ~ '^forebay'");
+    guest.database.sql("UPDATE users SET name = 'Eva'");
+    for key in ["users:1", "brief:1"] {
+        assert!(eventually(TIMEOUT, || guest.get(key).is_error("ORIGINDOWN")), "{key}");
+    }
+    assert_eq!(guest.get("old:1"), Reply::bulk("Ann"));
+    route.lead_to(loopback(guest.database.port()));
+    guest.client.await_reply("GET old:1", &Reply::bulk("Eva"));
 }
 
 #[test]
@@ -53,7 +77,7 @@ fn no_session_ends_at_the_transaction_timeout_of_the_database() {
             return println!("skipped on this release of PostgreSQL, which has no transaction_timeout");
         }
         database.sql("ALTER DATABASE postgres SET transaction_timeout = '100ms'");
-        let slow = super::group("slow", "SELECT name FROM users, pg_sleep(0.3) WHERE id = $1", "ttl = '1h'");
+        let slow = group("slow", "SELECT name FROM users, pg_sleep(0.3) WHERE id = $1", "ttl = '1h'");
         let mut guest = Guest::of(database, &(names("users", feed) + &slow), &["--origin-load-timeout", "30s"]);
         assert_eq!(guest.get("slow:1"), Reply::bulk("Ann"));
         let batch = "SET transaction_timeout = 0; INSERT INTO users SELECT generate_series(10, 200000), 'Eva'";

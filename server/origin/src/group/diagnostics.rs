@@ -205,7 +205,7 @@ fn check_reads(group: &GroupConfig) -> Option<Diagnostic> {
             "`current` does not work with Kafka, which cannot tell whether it has all commits",
             "write feed = \"wal\" or \"notify\"",
         ),
-        (Reads::Current, _) if group.stale_if_error.is_some() => {
+        (Reads::Current, _) if group.stale_if_error.is_some_and(|allowed| !allowed.is_zero()) => {
             ("`current` forbids the old values that `stale_if_error` allows", "leave one of them out")
         }
         (Reads::Current, _) => return None,

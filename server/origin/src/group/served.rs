@@ -58,6 +58,8 @@ pub struct Rules {
     pub definition: u16,
     /// The longest lifetime of new entries, while no feed reports the group's changes.
     pub unfollowed_ttl: Option<Duration>,
+    /// The group's `stale_if_error`, or else the node's. `None` if old values are never served.
+    pub stale_if_error: Option<Duration>,
     /// True if the group is unfollowed, and caches nothing, so that `FOREBAY.SYNC` holds for it.
     pub is_suspended: bool,
     /// The rules of `invalidated_by` that the cluster has agreed on, if the group needs any.
@@ -159,10 +161,9 @@ impl Served {
     }
 
     pub(crate) fn queue_for(&self, allowed: AllowedTargets) -> &Queue {
-        match allowed {
-            AllowedTargets::All => &self.queue,
-            AllowedTargets::Primary => &self.primary_queue,
-        }
+        // Without a feed, no fence shows how far a read replica is behind.
+        let needs_primary = self.rules.unfollowed_ttl.is_some() && self.rules.stale_if_error.is_none();
+        if needs_primary || allowed == AllowedTargets::Primary { &self.primary_queue } else { &self.queue }
     }
 
     /// Ends the batchers after the loads that were already sent.

@@ -196,7 +196,9 @@ impl Origin {
     fn rules_of(&self, batchers: &Batchers, group: Arc<GroupConfig>, fingerprint: u16) -> Rules {
         let is_unfollowed = group.change_feed().is_some() && batchers.unfollowed.groups.contains(&group.name);
         let derived = group.change_feed().and_then(|feed| batchers.derived[feed as usize].get(&group.name)).cloned();
+        let of_node = self.config.stale_if_error.filter(|_| group.reads == Reads::Cached && !group.is_learned());
         Rules {
+            stale_if_error: group.stale_if_error.or(of_node).filter(|allowed| !allowed.is_zero()),
             unfollowed_ttl: is_unfollowed.then_some(self.config.feed_down_ttl),
             is_suspended: is_unfollowed && batchers.unfollowed.suspended.contains(&group.name),
             derived,

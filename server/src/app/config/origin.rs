@@ -46,6 +46,7 @@ pub(super) fn read_origin(reader: &mut SettingsReader<'_>) -> Option<OriginConfi
     origin.feed_max_retained = reader.value("feed-max-retained", parse::size_above_zero);
     origin.replica_identity = reader.value("feed-replica-identity", parse::replica_identity);
     origin.feed_down_ttl = reader.value("feed-down-ttl", parse::time_above_zero);
+    origin.stale_if_error = reader.optional("stale-if-error", parse::time);
     origin.is_feed_required = reader.value("feed-required", parse::switch);
     origin.tables_use_triggers = reader.value("feed", parse::uses_triggers);
     origin.tables_read_only = reader.optional("tables-read-only", parse::switch);

@@ -580,7 +580,15 @@ static SETTINGS: &[Setting] = &[
         "feed-down-ttl",
         "TIME",
         "10s",
-        "If a change feed fails or lags for this long while the database answers, entries of its groups expire after this time",
+        "If a change feed fails or lags for this long, entries of its groups expire after this time",
+    )
+    .of_nodes(NO_LOADS),
+    Setting::new(
+        Topic::Origin,
+        "stale-if-error",
+        "TIME",
+        "",
+        "Serve old rows for this much longer while the database does not answer; a group's stale_if_error overrides it",
     )
     .of_nodes(NO_LOADS),
     Setting::new(Topic::Origin, "feed-required", "", "false", "Refuse to start if a change feed that a group needs cannot run")

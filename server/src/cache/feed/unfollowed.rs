@@ -4,8 +4,8 @@
 //! leader decides which groups are *unfollowed*, and the cluster agrees on them. Their entries are
 //! invalidated once, and new ones expire after `--feed-down-ttl`.
 //!
-//! A feed that fails because the primary is down makes no group unfollowed. No row changes then,
-//! and the entries are needed most. A feed that panics or
+//! A primary that does not answer may still commit, so it makes no difference why a feed fails. Only
+//! a group with `stale_if_error` keeps its entries longer then. A feed that panics or
 //! [lapses](crate::cache::freshness::watermark) makes its groups unfollowed at once.
 //!
 //! If `FOREBAY.SYNC` meets a group that is unfollowed for an error of its own, the group is
@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use forebay_feed::{ASIDE, FeedState, FeedStatus};
-use forebay_origin::{Feed, GroupConfig, Origin, Unfollowed};
+use forebay_origin::{Feed, GroupConfig, Origin, Rules, Unfollowed};
 use tracing::{error, info};
 
 use super::events::EventHandler;
@@ -49,11 +49,13 @@ const ERROR_DELAY: Duration = Duration::from_secs(15);
 /// The observations of one feed.
 #[derive(Default)]
 struct Observed {
-    /// The time since which the feed has not worked, although the primary has answered.
+    /// The time since which the feed has not worked.
     failing_since: Option<Instant>,
     /// The start of the present run, and the number of interruptions before it.
     run: Option<(Instant, u64)>,
     probed_at: Option<Instant>,
+    /// The last time at which the primary did not answer a probe.
+    outage: Option<Instant>,
 }
 
 /// Decides which groups are unfollowed, as long as this node is the feed leader.
@@ -79,9 +81,8 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
         let wanted = &std::mem::take(&mut cache.groups.suspensions.lock().wanted) | &announced.suspended;
         let mut suspended = BTreeSet::new();
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
-            let names = groups.iter().filter(|group| group.change_feed() == Some(feed)).map(|group| &group.name);
-            let names: Vec<&String> = names.collect();
-            if names.is_empty() {
+            let own = Vec::from_iter(groups.rules().filter(|rules| rules.group.change_feed() == Some(feed)));
+            if own.is_empty() {
                 observed.remove(feed.as_str());
                 continue;
             }
@@ -93,15 +94,21 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
                 panicked = Some(format!("feed {}: its task has failed with an internal error", feed.as_str()));
             }
             observed.note(&status);
-            let is_down = has_panicked
-                || feed != Feed::Kafka && origin.feeds_paused().load(Relaxed)
-                || cache.freshness.watermarks.has_lapsed(feed)
-                || names.iter().any(|name| !announced.groups.contains(*name)) && observed.is_down(origin).await;
+            if own.iter().any(|rules| rules.stale_if_error.is_some() && rules.unfollowed_ttl.is_none()) {
+                observed.probe(origin).await;
+            }
+            let is_stopped = has_panicked || feed != Feed::Kafka && origin.feeds_paused().load(Relaxed);
             let stays = |name: &String| observed.failing_since.is_some() && announced.groups.contains(name);
-            let is_unfollowed = |name: &&String| is_down || stays(name) || status.excluded.contains(name);
+            let is_unfollowed = |Rules { group, stale_if_error, .. }: &&Rules| {
+                is_stopped
+                    || cache.freshness.watermarks.has_lapsed_for(feed, *stale_if_error)
+                    || observed.is_down_for(origin.unfollowed_ttl(), *stale_if_error)
+                    || stays(&group.name)
+                    || status.excluded.contains(&group.name)
+            };
             let is_wanted = |name: &String| wanted.contains(name) || is_left || status.aside.contains(name);
             suspended.extend(suspendable(cache, feed).into_iter().filter(is_wanted));
-            unfollowed.extend(names.into_iter().filter(is_unfollowed).cloned());
+            unfollowed.extend(own.into_iter().filter(is_unfollowed).map(|rules| rules.group.name.clone()));
         }
         let unfollowed = Unfollowed { suspended: &suspended & &unfollowed, groups: unfollowed };
         if unfollowed != announced {
@@ -147,19 +154,25 @@ impl Observed {
         self.failing_since = (!works).then(|| self.failing_since.unwrap_or(now));
     }
 
-    /// True if the feed has failed for `--feed-down-ttl`, and the primary has answered meanwhile.
-    async fn is_down(&mut self, origin: &Origin) -> bool {
-        let Some(since) = self.failing_since.filter(|_| self.run.is_none()) else { return false };
-        let is_over = since.elapsed() >= origin.unfollowed_ttl();
-        if !is_over && self.probed_at.unwrap_or(since).max(since).elapsed() < PROBE_INTERVAL {
-            return false;
+    fn down_since(&self) -> Option<Instant> {
+        self.failing_since.filter(|_| self.run.is_none())
+    }
+
+    /// Finds out whether the primary answers, while the feed is down.
+    async fn probe(&mut self, origin: &Origin) {
+        if self.down_since().is_some() && self.probed_at.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL) {
+            let answers = origin.primary_answers().await;
+            self.probed_at = Some(Instant::now());
+            self.outage = if answers { self.outage } else { self.probed_at };
         }
-        let answers = origin.primary_answers().await;
-        self.probed_at = Some(Instant::now());
-        if !answers {
-            self.failing_since = self.probed_at;
-        }
-        is_over && answers
+    }
+
+    /// True if the feed has been down for `limit`. While the primary does not answer,
+    /// `stale_if_error` is added to that time.
+    fn is_down_for(&self, limit: Duration, stale_if_error: Option<Duration>) -> bool {
+        let is_outage = self.outage.zip(self.probed_at).is_some_and(|(outage, probed_at)| probed_at - outage < limit);
+        let more = stale_if_error.filter(|_| is_outage).unwrap_or_default();
+        self.down_since().is_some_and(|since| since.elapsed() >= limit.saturating_add(more))
     }
 }
 

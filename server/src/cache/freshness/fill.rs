@@ -87,7 +87,7 @@ pub(crate) struct UsedOnce<'k> {
 /// The rules for a value that is stored at `now`, or for a missing row if `exists` is false. `took`
 /// is the time since the load began, including its wait for replicas.
 pub(crate) fn rules(cache: &Cache, rules: &GroupRules, exists: bool, took: Duration, now: UnixMillis) -> Rules {
-    let GroupRules { group, definition, .. } = rules;
+    let GroupRules { group, definition, stale_if_error, .. } = rules;
     let definition = *definition;
     // The row may have changed at the start of the load.
     let longest = longest_lifetime(cache, rules).map(|longest| {
@@ -109,7 +109,7 @@ pub(crate) fn rules(cache: &Cache, rules: &GroupRules, exists: bool, took: Durat
         (Some(ttl), Refresh::Early) => Some(now + ttl - refresh_lead(ttl, took.as_secs_f64() * 1000.0)),
         _ => None,
     };
-    let stale = group.stale_if_error.map_or(0, |stale| u32::try_from(stale.as_millis()).unwrap_or(u32::MAX));
+    let stale = stale_if_error.map_or(0, |stale| u32::try_from(stale.as_millis()).unwrap_or(u32::MAX));
     let deadline = ttl.map(|ttl| now + ttl);
     let fill = Fill { deadline, stale_for_ms: stale, refresh_at, filled_at: now, group: definition };
     Rules { keep: true, fill }

@@ -1,7 +1,7 @@
 //! Limits how old a served value can be.
 //!
-//! **Invariant.** *While the primary answers, no node serves a loaded value more than [`limit`]
-//! after a commit has replaced it.*
+//! **Invariant.** *No node serves a loaded value more than [`limit`] after a commit has replaced
+//! it.* Only `stale_if_error` extends this time.
 //!
 //! 1. A feed sends a mark after the events of all commits up to a moment. When these have taken
 //!    effect on all nodes, that moment is the feed's *watermark*.
@@ -16,6 +16,8 @@
 //!    entries that would live for longer than `--feed-down-ttl` from now are dropped.
 //! 6. A paused feed has lapsed until its first mark after the pause. Otherwise the time of the pause
 //!    could make it lapse just after `forebay feed resume`, with a false alarm.
+//! 7. A primary that does not answer may still commit, so the feed lapses as usual. A group with
+//!    `stale_if_error` keeps its entries for that much longer, unless the primary answers.
 
 pub(super) mod marks;
 
@@ -24,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
 
-use forebay_origin::{Origin, Rules, length};
+use forebay_origin::{Feed, Origin, Rules, length};
 use forebay_store::{Stamp, UnixMillis};
 use tracing::warn;
 
@@ -76,7 +78,8 @@ pub(super) fn longest_lifetime(cache: &Cache, rules: &Rules) -> Option<Duration>
     rules.unfollowed_ttl.or_else(|| {
         let (origin, feed) = (cache.origin.as_ref()?, rules.group.change_feed()?);
         let is_elsewhere = || MARKED.contains(&feed) && origin.loads_are_unfollowed();
-        (cache.freshness.watermarks.has_lapsed(feed) || is_elsewhere()).then(|| origin.unfollowed_ttl())
+        let has_lapsed = cache.freshness.watermarks.has_lapsed_for(feed, rules.stale_if_error);
+        (has_lapsed || is_elsewhere()).then(|| origin.unfollowed_ttl())
     })
 }
 
@@ -155,11 +158,12 @@ async fn ask_leader(cache: &Cache) -> Option<()> {
     Some(())
 }
 
-/// No row changes while the primary is down, and the entries are needed most.
+/// Finds out whether `stale_if_error` applies.
 async fn probe_primary(cache: &Cache, origin: &Origin) -> Infallible {
     let (watermarks, half, mut ticks) = (&cache.freshness.watermarks, limit(origin) / 2, beat::every(CHECK_INTERVAL));
     let is_at_risk = |feed| {
-        !watermarks.has_lapsed(feed) && watermarks.feeds.lock()[feed as usize].is_some_and(|it| it.exposure() >= half)
+        let is_behind = watermarks.feeds.lock()[feed as usize].is_some_and(|it| it.exposure() >= half);
+        is_behind && next_stale_if_error(origin, feed, watermarks.overdue(feed)).is_some()
     };
     let (timeout, mut is_down) = (ANSWER_TIMEOUT.min(half - LAPSE_MARGIN - CHECK_INTERVAL), false);
     loop {
@@ -177,6 +181,13 @@ async fn probe_primary(cache: &Cache, origin: &Origin) -> Infallible {
     }
 }
 
+/// The shortest `stale_if_error` above `overdue` among the groups of a feed.
+fn next_stale_if_error(origin: &Origin, feed: Feed, overdue: Duration) -> Option<Duration> {
+    let groups = origin.groups();
+    let own = groups.rules().filter(|rules| rules.group.change_feed() == Some(feed));
+    own.filter_map(|rules| rules.stale_if_error).filter(|allowed| *allowed > overdue).min()
+}
+
 #[cold]
 fn enforce(cache: &Cache) {
     let (watermarks, Some(origin)) = (&cache.freshness.watermarks, &cache.origin) else { return };
@@ -185,29 +196,39 @@ fn enforce(cache: &Cache) {
     if origin.feeds_paused().load(Relaxed) {
         watermarks.note_pause();
     }
-    let mut due = UnixMillis::MAX;
-    for feed in MARKED {
-        let watermark = watermarks.feeds.lock()[feed as usize];
-        let exposure = watermark.map(|watermark| watermark.exposure());
-        // A feed that hovers around the limit must not empty its groups again and again.
-        let allowed = if watermarks.has_lapsed(feed) { limit(origin) / 2 } else { limit(origin) - LAPSE_MARGIN };
-        let left = exposure.map(|exposure| allowed.saturating_sub(exposure));
-        let has_lapsed = left == Some(Duration::ZERO) && cache.core.guards.has(Guard::Watermark);
-        if !watermarks.lapsed[feed as usize].swap(has_lapsed, Relaxed) && has_lapsed {
-            revalidate_all(cache);
-            if !watermark.is_some_and(|watermark| watermark.is_paused()) {
-                warn!(
-                    feed = feed.as_str(),
-                    "commits of the last {} s may not have taken effect, so this node drops its loaded entries, and new \
-                     ones expire after {} (--feed-down-ttl)",
-                    exposure.unwrap_or_default().as_secs(),
-                    length(origin.unfollowed_ttl())
-                );
-            }
-        }
-        if let Some(left) = left.filter(|left| !left.is_zero()) {
-            due = due.min(cache.core.clock.unix_millis().saturating_add(left.as_millis() as UnixMillis));
-        }
+    let deadline = |left: Duration| cache.core.clock.unix_millis().saturating_add(left.as_millis() as UnixMillis);
+    let deadlines = MARKED.into_iter().filter_map(|feed| enforce_for(cache, origin, feed).map(deadline));
+    watermarks.due.store(deadlines.min().unwrap_or(UnixMillis::MAX), Release);
+}
+
+/// Drops the entries that a feed has left too old. Returns the time until the next ones are.
+fn enforce_for(cache: &Cache, origin: &Origin, feed: Feed) -> Option<Duration> {
+    let watermarks = &cache.freshness.watermarks;
+    let watermark = watermarks.feeds.lock()[feed as usize];
+    // A feed that hovers around the limit must not empty its groups again and again.
+    let allowed = if watermarks.has_lapsed(feed) { limit(origin) / 2 } else { limit(origin) - LAPSE_MARGIN };
+    let left = watermark.map(|watermark| allowed.saturating_sub(watermark.exposure()));
+    let has_lapsed = left == Some(Duration::ZERO) && cache.core.guards.has(Guard::Watermark);
+    let Some(watermark) = watermark.filter(|_| has_lapsed) else {
+        watermarks.lapsed[feed as usize].store(false, Relaxed);
+        watermarks.overdue_ms[feed as usize].store(0, Relaxed);
+        return left.filter(|left| !left.is_zero());
+    };
+    let next = next_stale_if_error(origin, feed, watermarks.overdue(feed));
+    let overdue_ms = watermark.overdue(limit(origin) - LAPSE_MARGIN).as_millis().try_into().unwrap_or(u64::MAX);
+    watermarks.overdue_ms[feed as usize].fetch_max(overdue_ms, Relaxed);
+    let (overdue, is_new) = (watermarks.overdue(feed), !watermarks.lapsed[feed as usize].swap(true, Relaxed));
+    if is_new || next.is_some_and(|next| next <= overdue) {
+        revalidate_all(cache);
     }
-    watermarks.due.store(due, Release);
+    if is_new && !watermark.is_paused() {
+        warn!(
+            feed = feed.as_str(),
+            "commits of the last {} s may not have taken effect, so this node drops its loaded entries, and new ones \
+             expire after {} (--feed-down-ttl)",
+            watermark.exposure().as_secs(),
+            length(origin.unfollowed_ttl())
+        );
+    }
+    next_stale_if_error(origin, feed, overdue).map(|next| next - overdue)
 }

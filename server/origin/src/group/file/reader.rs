@@ -80,7 +80,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
             ttl_jitter: self.ttl_jitter(),
             absent_ttl: self.absent_ttl(),
             refresh: self.refresh(),
-            stale_if_error: self.duration("stale_if_error").filter(|length| !length.is_zero()),
+            stale_if_error: self.duration("stale_if_error"),
             write: self.write(),
             preload: self.text("preload").map(Cow::into_owned),
             save: self.text("save").map(Cow::into_owned),

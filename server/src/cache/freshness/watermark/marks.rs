@@ -2,7 +2,7 @@
 //! explains them.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::{Duration, Instant};
 
 use forebay_origin::Feed;
@@ -23,6 +23,8 @@ pub(crate) struct Watermarks {
     /// The time of day at which the next feed lapses, unless its watermark advances.
     pub(crate) due: AtomicI64,
     pub(crate) lapsed: [AtomicBool; 3],
+    /// For each feed that has lapsed, the greatest [`Watermark::overdue`] since then, in milliseconds.
+    pub(super) overdue_ms: [AtomicU64; 3],
 }
 
 #[derive(Clone, Copy)]
@@ -58,6 +60,15 @@ impl Watermarks {
         self.lapsed[feed as usize].load(Relaxed)
     }
 
+    /// As [`Self::has_lapsed`], unless `stale_if_error` lets a group keep its entries.
+    pub(crate) fn has_lapsed_for(&self, feed: Feed, stale_if_error: Option<Duration>) -> bool {
+        self.has_lapsed(feed) && stale_if_error.is_none_or(|allowed| allowed <= self.overdue(feed))
+    }
+
+    pub(super) fn overdue(&self, feed: Feed) -> Duration {
+        Duration::from_millis(self.overdue_ms[feed as usize].load(Relaxed))
+    }
+
     /// The age of the watermark, or zero if the feed keeps up. `None` if the feed has no watermark.
     pub(crate) fn lag(&self, feed: Feed) -> Option<Duration> {
         let age = self.feeds.lock()[feed as usize]?.age();
@@ -79,19 +90,23 @@ impl Watermark {
         self.mark.unwrap_or(self.watched_since).elapsed()
     }
 
-    /// The part of its age in which rows can have changed. It has no limit for a paused feed.
+    /// How old the entries can be. It has no limit for a paused feed.
     pub(crate) fn exposure(&self) -> Duration {
-        if self.is_paused() {
-            return Duration::MAX;
-        }
-        self.outage.map_or(Duration::MAX, |outage| outage.elapsed()).min(self.age())
+        if self.is_paused() { Duration::MAX } else { self.age() }
+    }
+
+    /// The `stale_if_error` that a group needs to keep its entries beyond the `allowed` age. None is
+    /// enough once the primary has answered for that long.
+    pub(super) fn overdue(&self, allowed: Duration) -> Duration {
+        let is_outage = self.outage.is_some_and(|outage| outage.elapsed() < allowed);
+        if is_outage { self.exposure().saturating_sub(allowed) } else { Duration::MAX }
     }
 }
 
 impl Default for Watermarks {
     fn default() -> Watermarks {
-        let (feeds, enforcing, lapsed) = Default::default();
-        Watermarks { feeds, enforcing, due: UnixMillis::MAX.into(), lapsed }
+        let (feeds, enforcing, lapsed, overdue_ms) = Default::default();
+        Watermarks { feeds, enforcing, due: UnixMillis::MAX.into(), lapsed, overdue_ms }
     }
 }
 

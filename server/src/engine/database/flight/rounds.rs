@@ -71,7 +71,7 @@ impl Inner {
     /// group has `stale_if_error`, and the value lacks no change that this node remembers.
     fn or_of_replica(&self, flight: &Flight, outcome: LoadOutcome, earlier: LoadOutcome) -> LoadOutcome {
         let allows_stale =
-            |group| self.origin().rules(group, &flight.key).is_some_and(|rules| rules.group.stale_if_error.is_some());
+            |group| self.origin().rules(group, &flight.key).is_some_and(|rules| rules.stale_if_error.is_some());
         let lacks_nothing = |loaded: &Loaded| {
             let (recent, slot) = (&self.node.cache.freshness.recent, self.node.key_in_db0(&flight.key).slot());
             loaded.snapshot.as_ref().is_none_or(|snapshot| recent.sees_changes(slot, &flight.key, snapshot))
