@@ -81,7 +81,7 @@ impl Forebay {
         let mut client = self.connect();
         let before = client.figure("forebay", "groups_version");
         let file = self.process().directory().join("groups.toml");
-        std::fs::write(&file, text).expect("the file is written");
+        std::fs::write(&file, crate::groups::followed_only_on_request(text)).expect("the file is written");
         let applied = self.administer(&["groups", "apply", "--unchecked", &file.to_string_lossy()]);
         applied.unwrap_or_else(|errors| panic!("{errors}"));
         client.await_figure("groups_version", before + 1);

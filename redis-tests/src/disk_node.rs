@@ -92,7 +92,7 @@ impl DiskNode {
     /// When the program cannot be run.
     pub fn apply_groups(&self, text: &str) -> bool {
         let file = NamedTempFile::new().expect("a file for the groups");
-        fs::write(file.path(), text).expect("the file is written");
+        fs::write(file.path(), crate::groups::followed_only_on_request(text)).expect("the file is written");
         let mut command = forebay_command();
         command.args(["groups", "apply", "--unchecked", "--node", &loopback(self.ports.peer).to_string()]);
         command.arg(file.path()).stdin(Stdio::null()).output().expect("the binary can be run").status.success()

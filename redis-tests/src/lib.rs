@@ -44,6 +44,7 @@ pub mod expectation;
 pub mod faulty_disk;
 pub mod films;
 pub mod generated;
+pub mod groups;
 pub mod http;
 pub mod kafka;
 pub mod learned;

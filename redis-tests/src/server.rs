@@ -226,7 +226,7 @@ impl ForebayOptions {
         let env = vec![("FOREBAY_AUDIT_INTERVAL".to_owned(), "off".to_owned())];
         Self {
             args: vec!["--origin".to_owned(), url.to_owned()],
-            config: Some(groups.to_owned()),
+            config: Some(crate::groups::followed_only_on_request(groups)),
             env,
             ..Self::default()
         }

@@ -28,6 +28,9 @@ pub mod levels {
     pub const APPEND_ONLY_LOG: Release = Release::new(0, 15);
     /// A failover prefers the replica that gets the owner's changes first.
     pub const BACKLOG: Release = Release::new(0, 15);
+    /// Groups without `invalidated_by` are followed, and the feed leader chooses feeds and the kind
+    /// of its replication slot.
+    pub const CHOSEN_FEEDS: Release = Release::new(0, 16);
     /// A learned query can have a role, settings and result formats, as those of the Postgres port
     /// do.
     pub const POSTGRES_PORT: Release = Release::new(0, 16);

@@ -97,6 +97,7 @@ pub(crate) fn groups(Plan { row_ttl, .. }: &Plan, variant: u16) -> String {
         as = "hash"
         write = "behind"
         save = "CALL add_fields($1, $2)"
+        invalidated_by = []
         "#
     )
 }

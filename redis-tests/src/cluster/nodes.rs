@@ -90,7 +90,7 @@ impl ClusterOptions {
     pub fn in_front_of(mut self, url: &str, groups: &str) -> Self {
         let timeout = if groups.contains("behind") { "3s" } else { "10s" };
         self.args.extend(["--origin", url, "--origin-load-timeout", timeout].map(str::to_owned));
-        self.config = Some(groups.to_owned());
+        self.config = Some(crate::groups::followed_only_on_request(groups));
         self.has_audit = false;
         self
     }

@@ -1,5 +1,6 @@
 //! Change feeds invalidate the keys of changed rows.
 
+mod automatic;
 mod changed_groups;
 mod costs;
 pub(crate) mod derived;

@@ -142,12 +142,16 @@ fn a_node_works_through_pgbouncer_in_each_mode_with_a_feed_origin() {
 }
 
 #[test]
-fn a_node_starts_and_warns_if_several_keys_find_one_row() {
+fn no_spelling_stays_old_if_several_keys_find_one_row() {
     let database = Database::start(SCHEMA);
     let groups = format!("{}{FOLLOWED}", GROUPS.replacen("id = $1", "id = $1::text::int", 1));
-    let mut node = start(&as_app(&database.url()), &groups, &[]);
-    assert_eq!(node.connect().command("GET day:01"), Reply::bulk("2024-01-02"));
-    assert!(eventually(TIMEOUT, || node.process().output().contains("several spellings of a key find one row")));
+    let node = start(&as_app(&database.url()), &groups, &[]);
+    node.await_feed("wal");
+    let mut client = node.connect();
+    client.await_reply("FOREBAY.SYNC", &Reply::ok());
+    assert_eq!(client.command("GET day:01"), Reply::bulk("2024-01-02"));
+    database.sql("UPDATE shop.orders SET placed = '2025-03-04 00:00+00'");
+    client.await_reply("GET day:01", &Reply::bulk("2025-03-04"));
 }
 
 /// The node closes idle connections after ten seconds at the latest. A periodic query would keep its

@@ -4,8 +4,9 @@ pub(crate) mod feed_origin;
 pub(crate) mod queries;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_feed::{ReviewFindings, review};
+use forebay_feed::review;
 use forebay_origin::internals::{
     GroupLoad, GroupWrites, LargeScan, LoadedColumn, OriginSession, ParsedConfig, SessionError, Target, create_index,
     preloaded_keys,
@@ -26,8 +27,6 @@ pub struct CheckReport {
     /// Advice on change feeds that work, but invalidate more keys than necessary, or can make other
     /// applications' writes fail. Also advice on write strategies.
     pub advice: Vec<Diagnostic>,
-    /// Groups that a node serves with a warning, although some of their keys are never invalidated.
-    pub stale_keys: Vec<Diagnostic>,
     /// The SQL that prepares the primary for the change feeds. Steps that are already done are
     /// listed as comments. Empty if no group uses a feed, or if the primary cannot be checked.
     pub feed_sql: String,
@@ -47,15 +46,12 @@ pub fn check(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'stati
 }
 
 impl CheckReport {
-    fn add_review(&mut self, found: Result<ReviewFindings, SessionError>) {
+    fn add_review(&mut self, found: Result<Vec<Diagnostic>, SessionError>) {
         match found {
-            Ok(ReviewFindings { other_spellings, warnings }) => {
-                self.stale_keys = other_spellings;
-                self.advice.extend(warnings);
-            }
+            Ok(warnings) => self.advice.extend(warnings),
             Err(error) => {
-                let problem = format!("its columns could not be compared with the queries: {error}");
-                self.advice.push(Diagnostic::unplaced("invalidated_by", problem, "run the check again"));
+                let problem = format!("the queries could not be analysed: {error}");
+                self.advice.push(Diagnostic::unplaced("load", problem, "run the check again"));
             }
         }
     }
@@ -63,7 +59,7 @@ impl CheckReport {
     /// All errors. Databases that cannot be reached come first.
     pub fn into_diagnostics(self) -> Vec<Diagnostic> {
         let unreachable = self.primary_unreachable.into_iter().chain(self.replicas_unreachable);
-        unreachable.chain(self.diagnostics).chain(self.stale_keys).collect()
+        unreachable.chain(self.diagnostics).collect()
     }
 }
 
@@ -86,7 +82,12 @@ pub fn check_groups(origin: &Origin, groups: Vec<GroupConfig>) -> BoxFuture<'sta
     if groups.is_empty() {
         return std::future::ready(CheckReport::default()).boxed();
     }
-    prepare(origin.config().clone(), groups)
+    let (config, is_upgraded) = (origin.config().clone(), origin.is_upgraded().load(Relaxed));
+    async move {
+        let groups = if is_upgraded { crate::with_feeds(&config, groups).await.0 } else { groups };
+        prepare(config, groups).await
+    }
+    .boxed()
 }
 
 /// As [`examine`], without the findings that a running node logs itself ([`crate::Warnings`]).
@@ -104,7 +105,8 @@ fn prepare(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static,
                 (Ok(found), TargetRole::Replica) => found.diagnostics,
                 (Ok(CheckReport { mut diagnostics, advice, .. }), TargetRole::Primary) => {
                     match forebay_feed::examine(&config, &groups).await {
-                        Ok(examined) => {
+                        Ok(mut examined) => {
+                            examined.diagnostics.retain(|it| !repeats_error_of_query(it, &diagnostics));
                             diagnostics.extend(examined.diagnostics);
                             (checked.advice, checked.feed_sql) = (examined.advice, examined.sql);
                             checked.derived = examined.derived;
@@ -139,6 +141,11 @@ fn prepare(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static,
         checked
     }
     .boxed()
+}
+
+/// True if the feed only fails to analyse a query that has an error.
+fn repeats_error_of_query(of_feed: &Diagnostic, errors: &[Diagnostic]) -> bool {
+    errors.iter().any(|error| error.group() == of_feed.group() && of_feed.problem.ends_with(&error.problem))
 }
 
 /// The warnings about groups with derived rules whose loads scan a large table of the primary.

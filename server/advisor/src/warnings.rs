@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use forebay_feed::{ReviewFindings, review};
+use forebay_feed::review;
 use forebay_origin::{Diagnostic, GroupConfig, GroupsWatch, Origin, OriginConfig};
 use forebay_tasks::Tasks;
 use tokio::sync::watch;
@@ -43,11 +43,11 @@ async fn warn(config: OriginConfig, mut watch: GroupsWatch, found: watch::Sender
         let all = Vec::from_iter(watch.borrow_and_update().iter().filter(|group| !group.is_learned()).cloned());
         let groups = findings.due(&all);
         let is_wanted = |group: &GroupConfig| group.change_feed().is_some() || group.is_secured;
-        let Ok(ReviewFindings { other_spellings, warnings }) = review(&config.url, &groups, is_wanted).await else {
+        let Ok(warnings) = review(&config.url, &groups, is_wanted).await else {
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         };
-        let diagnostics = [other_spellings, warnings, check::scans(&config, &groups).await].concat();
+        let diagnostics = [warnings, check::scans(&config, &groups).await].concat();
         for diagnostic in diagnostics.iter().filter(|diagnostic| !found.borrow().contains(diagnostic)) {
             tracing::warn!("{}", diagnostic.as_log_line());
         }

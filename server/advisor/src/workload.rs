@@ -128,7 +128,7 @@ async fn connect(config: &OriginConfig) -> Result<(Sessions, String), Vec<Diagno
 async fn check(config: &OriginConfig, report: &mut Report) -> Result<(), Vec<Diagnostic>> {
     for feed in [Feed::Wal, Feed::Notify].into_iter().skip(usize::from(config.tables_use_triggers)) {
         for (_, candidate) in &mut report.groups {
-            candidate.group.feed = Some(feed);
+            candidate.group.feed = Some(feed).filter(|feed| *feed != Feed::Wal);
         }
         let groups = Vec::from_iter(report.groups.iter().map(|(_, candidate)| candidate.group.clone()));
         let mut checked = examine(config.clone(), groups.clone()).await;

@@ -89,7 +89,7 @@ pub struct OriginConfig {
     pub tables_read_only: Option<bool>,
     /// The setting `reads` of the groups of `--tables`.
     pub tables_reads: Reads,
-    /// True if the groups of `--tables` use the feed `notify`, even in an SQLite file.
+    /// True if all groups that name no feed use `notify`, even in an SQLite file.
     pub tables_use_triggers: bool,
     /// The Kafka topics of the feed `kafka`.
     pub kafka: KafkaConfig,

@@ -3,6 +3,7 @@
 //! | module | content |
 //! |---|---|
 //! | `pattern`, `key_types`, `invalidation` | a group's keys, and the tables whose changes invalidate them |
+//! | `feed_choice` | the feed of a group that names none |
 //! | `file`, `text` | reading and writing groups files |
 //! | `diagnostics` | checking groups without the databases |
 //! | `served`, `dispatch` | the served groups, and finding the group of a key |
@@ -10,6 +11,7 @@
 
 pub(crate) mod diagnostics;
 pub(crate) mod dispatch;
+pub(crate) mod feed_choice;
 pub(crate) mod file;
 pub(crate) mod invalidation;
 pub(crate) mod key_types;
@@ -24,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::diagnostic::Diagnostic;
+use crate::group::feed_choice::ChosenFeed;
 use crate::group::invalidation::Invalidation;
 use crate::group::pattern::KeyPattern;
 use crate::learned::profile::Profile;
@@ -227,6 +230,8 @@ pub struct GroupConfig {
     pub invalidated_by: Vec<Invalidation>,
     /// True for `invalidated_by = "auto"`: the feed derives the list from `load`.
     pub is_auto: bool,
+    /// True if `is_auto` holds only because the group has no `invalidated_by`.
+    pub is_implied: bool,
     /// True if `--tables` has made the group.
     pub is_of_table: bool,
     /// True if `--tables` has found that row-level security applies to the group's table.
@@ -236,8 +241,9 @@ pub struct GroupConfig {
     pub qualified_load: Option<String>,
     /// The types of a table's key. For other groups, the database describes the query.
     pub key_types: Option<key_types::KeyTypes>,
-    /// The feed that reports these changes; `None` means [`Feed::Wal`].
+    /// The feed that reports these changes; `None` leaves it to `chosen`.
     pub feed: Option<Feed>,
+    pub chosen: ChosenFeed,
     /// For a query from the Postgres port: the role and the settings of its clients.
     pub profile: Option<Arc<Profile>>,
     /// Which commits a read may miss.
@@ -276,20 +282,27 @@ impl GroupConfig {
             remove: None,
             invalidated_by: Vec::new(),
             is_auto: false,
+            is_implied: false,
             is_of_table: false,
             is_secured: false,
             qualified_load: None,
             key_types: None,
             feed: None,
+            chosen: ChosenFeed(Some(Feed::Wal)),
             profile: None,
             reads: Reads::Cached,
             places: Places::default(),
         }
     }
 
-    /// The feed that reports changes of the group's rows. `None` without `invalidated_by`.
+    /// The feed that reports changes of the group's rows, if it has one.
     pub fn change_feed(&self) -> Option<Feed> {
-        (self.is_auto || !self.invalidated_by.is_empty()).then(|| self.feed.unwrap_or(Feed::Wal))
+        self.feed.or(self.chosen.0).filter(|_| self.has_rules())
+    }
+
+    /// False for `invalidated_by = []`.
+    pub(crate) fn has_rules(&self) -> bool {
+        self.is_auto || !self.invalidated_by.is_empty()
     }
 
     /// True if the group refuses the writes that would hide its rows.
@@ -355,11 +368,6 @@ impl Diagnostic {
 }
 
 impl Places {
-    /// True if the file has `setting`.
-    pub(crate) fn has(&self, setting: &str) -> bool {
-        self.settings.iter().any(|(name, _)| *name == setting)
-    }
-
     /// The line and column of `setting`, or of the group if the file does not have the setting.
     fn of(&self, setting: &str) -> (usize, usize) {
         self.settings.iter().find(|(name, _)| *name == setting).map_or(self.table, |(_, place)| *place)

@@ -60,6 +60,7 @@ pub use connect::{ByteStream, Hop, URL_FILE, Upstream, UpstreamSocket};
 pub use endpoint::ServerId;
 pub use group::diagnostics::conflicts_among;
 pub use group::dispatch::GroupMatch;
+pub use group::feed_choice::{ChosenFeed, FeedChoices};
 pub use group::file::{GroupsFile, parse_groups, read_groups, read_groups_file};
 pub use group::invalidation::{Invalidation, InvalidationError, Open, TableName};
 pub use group::key_types::{KeyKind, KeyTypes};

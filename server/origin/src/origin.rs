@@ -65,6 +65,8 @@ pub struct Origin {
     has_read_only: AtomicBool,
     /// True if changes can name parts of a group.
     has_parts: AtomicBool,
+    /// See [`Origin::set_feed_choices`].
+    is_upgraded: Arc<AtomicBool>,
     /// See [`Origin::feeds_paused`].
     are_feeds_paused: Arc<AtomicBool>,
     /// See [`Origin::set_database_left`].
@@ -123,6 +125,7 @@ impl Origin {
             }
             let origin = Origin {
                 query_targets,
+                is_upgraded: Arc::default(),
                 are_feeds_paused: Arc::default(),
                 is_database_left: AtomicBool::new(false),
                 feed_endpoint,

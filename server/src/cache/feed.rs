@@ -4,6 +4,7 @@
 //! The Raft leader is the feed leader, for its term. The next leader has a higher term, and its
 //! connection to the database replaces the connection of this one.
 
+mod choice;
 mod events;
 mod follower;
 pub(crate) mod footprint;
@@ -18,7 +19,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_origin::Feed;
+use forebay_origin::{Feed, GroupConfig};
 use forebay_tasks::Tasks;
 use tokio::runtime::Handle;
 use tracing::info;
@@ -27,6 +28,7 @@ use super::freshness::meter;
 use super::{CacheDriver, groups};
 use crate::cache::queries;
 use crate::core::member::LocalMember;
+use choice::ConsideredGroups;
 use events::EventHandler;
 use follower::Follower;
 
@@ -91,6 +93,7 @@ struct FeedLeader {
     tasks: Tasks,
     followers: Tasks,
     followed: BTreeSet<&'static str>,
+    considered: ConsideredGroups,
 }
 
 impl FeedLeader {
@@ -98,16 +101,25 @@ impl FeedLeader {
         let (handler, mut tasks) = (Arc::new(EventHandler::new(driver)), Tasks::on(&Handle::current()));
         let leftovers = (Arc::clone(&driver.cache), handler.checkpoint(Feed::Wal));
         tasks.keep("feed-leftovers", &leftovers, |(cache, checkpoint)| footprint::remove_unwanted(cache, checkpoint));
+        let choosing = (Arc::clone(&driver.cache), ConsideredGroups::default());
+        tasks.keep("feed-choice", &choosing, |(cache, considered)| choice::choose(cache, considered));
         tasks.keep("feed-pause", &driver.cache, pause::serve);
         tasks.keep("feed-sessions", &handler, pause::close_sessions);
         tasks.keep("query-learner", &driver.cache, queries::learner::learn);
         tasks.keep("table-watch", driver, |driver| async move { groups::tables::watch(&driver).await });
-        FeedLeader { handler, term, tasks, followers: Tasks::on(thread), followed: BTreeSet::new() }
+        FeedLeader {
+            handler,
+            term,
+            tasks,
+            followers: Tasks::on(thread),
+            followed: BTreeSet::new(),
+            considered: choosing.1,
+        }
     }
 
     async fn follow_needed_feeds(&mut self) {
         let Some(origin) = &self.handler.driver.cache.origin else { return };
-        let groups = origin.groups();
+        let (is_chosen, groups) = (self.considered.are_current(origin), origin.groups());
         // The other nodes report their clients' queries to the feed leader before there is any feed.
         if self.handler.driver.cache.learns_queries() {
             self.handler.claim().await;
@@ -115,7 +127,13 @@ impl FeedLeader {
         let wanted = [Feed::Wal, Feed::Notify, Feed::Kafka].into_iter().filter(|feed| groups.user_of(*feed).is_some());
         for feed in wanted {
             self.handler.claim().await;
-            if self.followed.contains(feed.as_str()) {
+            // A feed that has never run would create objects, or log errors, for groups that get another one.
+            let may_be_unwanted = || {
+                groups.iter().any(GroupConfig::leaves_feed_open)
+                    && !is_chosen
+                    && self.handler.checkpoint(feed).is_none()
+            };
+            if self.followed.contains(feed.as_str()) || may_be_unwanted() {
                 continue;
             }
             if self.followed.is_empty() {

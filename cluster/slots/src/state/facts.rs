@@ -172,6 +172,7 @@ mod tests {
             [Rules, HeldTable, LearnedQuery, JournalReport, Level, SnapshotMark, KeptCopy, CurrentDisk, Setting];
         let single = [
             Unfollowed,
+            FeedChoices,
             Suspended,
             FollowedServer,
             FormerServer,

@@ -14,6 +14,8 @@ pub enum Subject {
     Rules,
     /// The groups whose changes no feed reports.
     Unfollowed,
+    /// The feeds that the feed leader has chosen for the groups that name none.
+    FeedChoices,
     /// The groups that cache nothing for the sake of `FOREBAY.SYNC`.
     Suspended,
     /// The database server that the feed leader reaches.
@@ -88,6 +90,7 @@ impl Subject {
             Subject::Checkpoint => "",
             Subject::Rules => "rules of ",
             Subject::Unfollowed => "unfollowed",
+            Subject::FeedChoices => "feed choices",
             Subject::Suspended => "suspended",
             Subject::FollowedServer => "followed server",
             Subject::FormerServer => "former server",

@@ -28,7 +28,7 @@ const SHORT: [&str; 2] = ["--feed-down-ttl", "1s"];
 #[test]
 fn a_node_whose_feed_cannot_start_limits_lifetimes_and_says_why() {
     let mut database = Database::start_with(SCHEMA, &[("wal_level", "replica")]);
-    let mut server = Forebay::with_database(&database, &products::invalidated_group(""), &SHORT);
+    let mut server = Forebay::with_database(&database, &products::invalidated_group("feed = 'wal'"), &SHORT);
     let mut client = server.connect();
     for name in ["one", "two"] {
         database.sql(&format!("UPDATE products SET name = '{name}'"));
@@ -55,7 +55,7 @@ fn a_node_whose_feed_cannot_start_limits_lifetimes_and_says_why() {
 #[test]
 fn feed_required_refuses_to_start_without_the_feed() {
     let start = |database: &Database| {
-        let mut options = ForebayOptions::in_front_of(&database.url(), &products::invalidated_group(""));
+        let mut options = ForebayOptions::in_front_of(&database.url(), &products::invalidated_group("feed = 'wal'"));
         options.args.push("--feed-required".to_owned());
         Forebay::start(options).map_err(|error| error.to_string())
     };

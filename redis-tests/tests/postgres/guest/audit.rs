@@ -5,6 +5,11 @@ use forebay_redis_tests::reply::Reply;
 
 use super::{Guest, TIMEOUT, USERS, group};
 
+/// Moves the rows of `users` to the table `stored`, behind a function that no analysis can see into.
+const HIDE_USERS: &str = "ALTER TABLE users RENAME TO stored; CREATE TABLE other (id int PRIMARY KEY);
+    CREATE FUNCTION all_users() RETURNS SETOF stored STABLE LANGUAGE plpgsql AS 'BEGIN RETURN QUERY TABLE stored; END';
+    CREATE VIEW users AS SELECT * FROM all_users();";
+
 #[test]
 fn the_audit_removes_a_value_whose_rule_is_switched_off() {
     let schema =
@@ -43,9 +48,8 @@ fn verify_tells_old_values_from_undefined_ones() {
         group("timed", "SELECT name FROM users WHERE id = $1", &format!("{listed}\nttl = '1h'")),
         group("writing", "SELECT nextval('numbers') + $1::int", listed),
     ];
-    let schema = "CREATE TABLE users (id int, name text); INSERT INTO users VALUES (1, 'Ann'), (2, 'Bob');
-                  CREATE TABLE other (id int PRIMARY KEY); CREATE SEQUENCE numbers";
-    let mut guest = Guest::start(schema, &groups.concat(), &["--audit-interval", "off"]);
+    let schema = format!("{USERS} {HIDE_USERS} CREATE SEQUENCE numbers");
+    let mut guest = Guest::start(&schema, &groups.concat(), &["--audit-interval", "off"]);
     guest
         .client
         .run_all(shapes.map(|(shape, _)| format!("EXISTS {shape}:1 {shape}:2 {shape}:3 {shape}:x order:1 timed:1")));
@@ -53,7 +57,7 @@ fn verify_tells_old_values_from_undefined_ones() {
     assert_eq!(guest.figure("audited_undefined"), 0);
 
     guest.get("random:1");
-    guest.database.sql("UPDATE users SET name = 'Eva' WHERE id = 1; INSERT INTO users VALUES (3, 'Cy')");
+    guest.database.sql("UPDATE stored SET name = 'Eva' WHERE id = 1; INSERT INTO stored VALUES (3, 'Cy')");
     assert!(guest.node.administer(&["groups", "verify", "hash"]).unwrap_err().contains("removed: 2"));
     assert!(guest.node.administer(&["groups", "verify"]).unwrap_err().contains("removed: 12"));
     assert_eq!(guest.figure("audited_undefined"), 2);
@@ -76,10 +80,10 @@ fn a_limit_excuses_a_difference_only_if_it_cuts_rows() {
         ("any", "SELECT name FROM users WHERE id >= $1 LIMIT 1"),
     ];
     let groups = groups.map(|(name, load)| group(name, load, "invalidated_by = ['other']")).concat();
-    let schema = format!("{USERS} CREATE TABLE other (id int PRIMARY KEY)");
+    let schema = format!("{USERS} {HIDE_USERS}");
     let mut guest = Guest::start(&schema, &groups, &["--audit-interval", "off"]);
     guest.client.command("MGET prisma:1 django:1 plain:1 traced:1 any:1");
-    guest.database.sql("UPDATE users SET name = 'Eva'");
+    guest.database.sql("UPDATE stored SET name = 'Eva'");
     assert!(guest.node.administer(&["groups", "verify"]).unwrap_err().contains("removed: 4"));
     assert_eq!(guest.figure("audited_undefined"), 1);
 }
@@ -87,11 +91,11 @@ fn a_limit_excuses_a_difference_only_if_it_cuts_rows() {
 #[test]
 fn the_audit_returns_after_a_passing_failure() {
     let groups = group("share", "SELECT 6 / length(name) FROM users WHERE id = $1", "invalidated_by = ['other']");
-    let schema = format!("{USERS} CREATE TABLE other (id int PRIMARY KEY)");
+    let schema = format!("{USERS} {HIDE_USERS}");
     let mut guest = Guest::start(&schema, &groups, &["--audit-interval", "100ms"]);
     assert_eq!(guest.get("share:1"), Reply::bulk("2"));
-    guest.database.sql("UPDATE users SET name = ''");
+    guest.database.sql("UPDATE stored SET name = ''");
     assert!(eventually(TIMEOUT, || guest.get("share:1") == Reply::bulk("2") && guest.figure("audited_failed") > 0));
-    guest.database.sql("UPDATE users SET name = 'Jo'");
+    guest.database.sql("UPDATE stored SET name = 'Jo'");
     guest.client.await_reply("GET share:1", &Reply::bulk("3"));
 }

@@ -28,15 +28,19 @@ fn the_limit_holds_for_a_node_that_is_cut_off_unless_a_group_allows_old_rows() {
     let database = Database::start(USERS);
     let route = Balancer::before(vec![loopback(database.port())]);
     let url = format!("postgres://postgres@{}/postgres", route.address());
-    let allowing = |name, more| group(name, "SELECT name FROM users WHERE id = $1", &format!("invalidated_by = 'auto'\n{more}"));
-    let groups = allowing("users", "stale_if_error = '0s'") + &allowing("brief", "stale_if_error = '1s'") + &allowing("old", "");
+    let allowing =
+        |name, more| group(name, "SELECT name FROM users WHERE id = $1", &format!("invalidated_by = 'auto'\n{more}"));
+    let groups =
+        allowing("users", "stale_if_error = '0s'") + &allowing("brief", "stale_if_error = '1s'") + &allowing("old", "");
     let mut guest = Guest::at(database, &url, &groups, &["--feed-down-ttl", "5s", "--stale-if-error", "1h"]);
     for key in ["users:1", "brief:1", "old:1"] {
         guest.client.await_reply(&format!("TTL {key}"), &Reply::Integer(-1));
     }
     let [closed] = free_ports();
     route.lead_to(loopback(closed));
-    guest.database.sql("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name ~ '^forebay'");
+    guest
+        .database
+        .sql("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name ~ '^forebay'");
     guest.database.sql("UPDATE users SET name = 'Eva'");
     for key in ["users:1", "brief:1"] {
         assert!(eventually(TIMEOUT, || guest.get(key).is_error("ORIGINDOWN")), "{key}");

@@ -14,7 +14,7 @@
 //! | `rules` | the paths as rules for the feeds, and in words; pure |
 //! | `kinds` | breaks kinds of rules, for tests |
 //! | `deriver` | derives the rules again after a migration |
-//! | `lists` | compares a list by hand with the analysis; pure |
+//! | `lists` | checks that a list by hand is complete; pure |
 //! | `review` | the findings for `forebay check` and for the log |
 
 mod analyzer;
@@ -41,7 +41,6 @@ pub use kinds::RuleKind;
 
 pub use analyzer::QueryAnalyzer;
 pub use deriver::is_blind_spot;
-pub(crate) use deriver::{Deriver, is_passing};
-pub use lists::ReviewFindings;
+pub(crate) use deriver::{Deriver, is_analysed, is_passing};
 pub(crate) use needs::Need;
 pub use review::review;

@@ -19,7 +19,7 @@ use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use super::definitions::{Definitions, Object, SUM, Uses, words_of};
-use super::derived::{Deriver, Need, is_passing};
+use super::derived::{Deriver, Need, is_analysed, is_passing};
 use super::profiles::{self, CheckedProfile};
 use crate::objects::identity::{Identities, Member};
 use found::{Found, FoundColumn};
@@ -119,7 +119,7 @@ impl CatalogSnapshot {
         loop {
             let (mut catalog, sums) = CatalogSnapshot::look_up(connection, &groups, feed, deriver, identities).await?;
             let is_due = |(group, sum): &(&GroupConfig, u64)| {
-                group.is_auto
+                is_analysed(group)
                     && (!deriver.has_tried(group, *sum) || derivations == 0 && deriver.failure(group).is_some())
             };
             let due: Vec<(&GroupConfig, u64)> = groups.iter().copied().zip(sums).filter(is_due).collect();

@@ -11,7 +11,7 @@ use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use super::identity::Identities;
-use crate::catalog::derived::Deriver;
+use crate::catalog::derived::{Deriver, is_analysed};
 use crate::catalog::tables::CatalogSnapshot;
 use crate::runtime::address::{Address, USE_FEED_ORIGIN, is_pooled};
 use crate::runtime::context::is_wanted;
@@ -128,7 +128,7 @@ async fn within_limit<T>(
     asking: impl Future<Output = Result<T, SessionError>>,
 ) -> Result<T, SessionError> {
     let limit = TIME_LIMIT
-        + TIME_PER_DERIVATION * groups.iter().filter(|group| group.is_auto).count() as u32
+        + TIME_PER_DERIVATION * groups.iter().filter(|group| is_analysed(group)).count() as u32
         + TIME_PER_GROUP * groups.len() as u32;
     let late = |_| Err(SessionError::Unreachable(format!("the origin did not answer within {limit:?}")));
     tokio::time::timeout(limit, asking).await.unwrap_or_else(late)

@@ -181,15 +181,9 @@ fn check_invalidations(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
             refuse("invalidated_by", format!("it names `{table}` twice"), "remove one of them".to_owned());
         }
     }
-    // If the file has an `invalidated_by` that could not be read, that is reported already.
-    let names_no_table = group.change_feed().is_none() && !group.places.has("invalidated_by");
-    if let Some(feed) = group.feed.filter(|_| names_no_table) {
-        refuse(
-            "feed",
-            format!("`{}` has no effect without `invalidated_by`", feed.as_str()),
-            "name the tables that the query reads, such as invalidated_by = [\"products(id)\"], or leave feed out"
-                .to_owned(),
-        );
+    if let Some(feed) = group.feed.filter(|_| !group.has_rules()) {
+        let problem = format!("`{}` has no effect with invalidated_by = []", feed.as_str());
+        refuse("feed", problem, "leave one of them out".to_owned());
     }
 }
 
@@ -197,9 +191,9 @@ fn check_invalidations(group: &GroupConfig, diagnostics: &mut Vec<Diagnostic>) {
 fn check_reads(group: &GroupConfig) -> Option<Diagnostic> {
     let (problem, hint) = match (group.reads, group.change_feed()) {
         (Reads::Cached, _) => return None,
-        (Reads::Current, None) if !group.places.has("invalidated_by") => (
-            "`current` needs `invalidated_by`, because a read waits for the feed that reports the changes",
-            "write invalidated_by = \"auto\"",
+        (Reads::Current, None) => (
+            "`current` does not work with invalidated_by = [], because a read waits for the feed",
+            "leave invalidated_by out",
         ),
         (Reads::Current, Some(Feed::Kafka)) => (
             "`current` does not work with Kafka, which cannot tell whether it has all commits",

@@ -4,7 +4,7 @@
 use std::fmt::{self, Write};
 use std::time::Duration;
 
-use crate::group::{Feed, GroupConfig, Reads, Refresh, WriteStrategy};
+use crate::group::{GroupConfig, Reads, Refresh, WriteStrategy};
 
 impl GroupConfig {
     /// The group as a `[[group]]` table, without comments and default values. So groups with the
@@ -50,12 +50,12 @@ impl GroupConfig {
                 set(setting, &Quoted(statement));
             }
         }
-        if self.change_feed().is_some() {
+        if !self.is_implied && (self.has_rules() || !self.is_of_table) {
             let tables = self.invalidated_by.iter().map(|table| Quoted(&table.to_string()).to_string());
             let list = format!("[{}]", tables.collect::<Vec<_>>().join(", "));
             set("invalidated_by", &if self.is_auto { "\"auto\"" } else { &list });
-            // `feed` is refused without `invalidated_by`.
-            if let Some(feed) = self.feed.filter(|feed| *feed != Feed::Wal) {
+            // `feed` is refused with an empty list.
+            if let Some(feed) = self.feed.filter(|_| self.has_rules()) {
                 set("feed", &Quoted(feed.as_str()));
             }
         }
@@ -130,10 +130,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::group::Shape;
     use crate::group::file::parse_groups;
     use crate::group::invalidation::{Invalidation, TableName};
     use crate::group::pattern::KeyPattern;
+    use crate::group::{Feed, Shape};
 
     #[test]
     fn default_values_are_left_out() {
@@ -141,10 +141,10 @@ mod tests {
         let group = GroupConfig::new("product", key, "SELECT * FROM products WHERE id = $1", Shape::Json);
         let text = "[[group]]\nname = \"product\"\nkey = \"product:{id}\"\n\
                     load = \"SELECT * FROM products WHERE id = $1\"\nas = \"json\"\n";
-        assert_eq!(group.to_toml(), text);
-        // `feed` would be refused without `invalidated_by`.
+        assert_eq!(parse_groups(text, "").unwrap()[0].to_toml(), text);
+        // `feed` would be refused with an empty list.
         let with_feed = GroupConfig { feed: Some(Feed::Notify), ..group };
-        assert_eq!(with_feed.to_toml(), text);
+        assert_eq!(with_feed.to_toml(), format!("{text}invalidated_by = []\n"));
     }
 
     #[test]

@@ -16,6 +16,7 @@ use crate::config::OriginConfig;
 use crate::config::diagnostic::Diagnostic;
 use crate::endpoint::ReturnPolicy;
 use crate::group::diagnostics::diagnostics_of;
+use crate::group::feed_choice::FeedChoices;
 use crate::group::served::{Queue, Rules, Served, Unfollowed};
 use crate::group::text::length;
 use crate::group::{Feed, GroupConfig, GroupId, Reads, WriteStrategy};
@@ -37,6 +38,7 @@ pub(super) struct Batchers {
     unfollowed: Unfollowed,
     /// For each feed, the agreed rules of its groups.
     derived: [DerivedGroups; 3],
+    choices: Option<FeedChoices>,
     is_paused_by_operator: bool,
     pub(super) is_closed: bool,
 }
@@ -101,6 +103,27 @@ impl Origin {
             Ok(())
         }
         .boxed()
+    }
+
+    /// Sets the feeds of the groups that name none. `None` until the cluster's upgrade is finished:
+    /// groups without `invalidated_by` then have no feed, and the others have `wal`.
+    pub async fn set_feed_choices(&self, choices: Option<FeedChoices>) {
+        let mut batchers = self.batchers.lock().await;
+        if batchers.choices != choices {
+            self.is_upgraded.store(choices.is_some(), Relaxed);
+            batchers.choices = choices;
+            self.renew_rules(&batchers);
+            self.send_groups_to_feeds();
+        }
+    }
+
+    pub async fn feed_choices(&self) -> Option<FeedChoices> {
+        self.batchers.lock().await.choices.clone()
+    }
+
+    /// True once there are [feed choices](Origin::set_feed_choices).
+    pub fn is_upgraded(&self) -> &Arc<AtomicBool> {
+        &self.is_upgraded
     }
 
     /// While the feeds `wal` and `notify` are paused, they get no groups. So they remove their
@@ -193,7 +216,10 @@ impl Origin {
         Served { id, first_id: id, fingerprint, rules, load, writes, queue, primary_queue }
     }
 
-    fn rules_of(&self, batchers: &Batchers, group: Arc<GroupConfig>, fingerprint: u16) -> Rules {
+    fn rules_of(&self, batchers: &Batchers, mut group: Arc<GroupConfig>, fingerprint: u16) -> Rules {
+        if let Some(chosen) = batchers.choices.as_ref().map(|it| it.of(&group)).filter(|it| it.0 != group.chosen.0) {
+            Arc::make_mut(&mut group).chosen = chosen;
+        }
         let is_unfollowed = group.change_feed().is_some() && batchers.unfollowed.groups.contains(&group.name);
         let derived = group.change_feed().and_then(|feed| batchers.derived[feed as usize].get(&group.name)).cloned();
         let of_node = self.config.stale_if_error.filter(|_| group.reads == Reads::Cached && !group.is_learned());

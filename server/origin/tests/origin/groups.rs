@@ -64,7 +64,7 @@ key = "b:{id}"
 load = "SELECT $2"
 as = "string"
 write = "aside"
-feed = "wal"
+feed = "log"
 save = "UPDATE b SET v = $3"
 
 [[group]]
@@ -135,7 +135,7 @@ fn wrong_settings_for_invalidation_are_diagnostics() {
             &["`friends(a`: ", "it names `friends(a, b)` twice"],
         ),
         ("invalidated_by = 'friends'", &["it is not a list of tables"]),
-        ("feed = 'notify'", &["`notify` has no effect without `invalidated_by`"]),
+        ("invalidated_by = []\nfeed = 'notify'", &["`notify` has no effect with invalidated_by = []"]),
         ("invalidated_by = ['scores']\nfeed = 'rumour'", &["`rumour` is not a change feed"]),
     ] {
         let diagnostics = with(settings).unwrap_err();

@@ -1,8 +1,8 @@
 //! The check that a list of `invalidated_by` covers all rows and columns that `load` reads.
 
 use forebay_advisor::{CheckReport, examine};
-use forebay_origin::{Diagnostic, Feed};
-use forebay_test_postgres::{PoolMode, TestPgBouncer, TestPostgres};
+use forebay_origin::Feed;
+use forebay_test_postgres::TestPostgres;
 
 use crate::{feed, shop};
 
@@ -38,22 +38,19 @@ async fn checked(url: &str, cases: impl Iterator<Item = (&'static str, &'static 
     examine(shop::long_timeout_at(url), feed::groups(&cases.enumerate().map(group).collect::<String>())).await
 }
 
-fn old_values(advice: &[Diagnostic]) -> Vec<&Diagnostic> {
-    advice.iter().filter(|diagnostic| diagnostic.problem.contains("old values")).collect()
-}
-
-/// Asserts that each case has one finding, with the expected words.
-fn assert_each_is_found(found: &[&Diagnostic], cases: &[(&str, &str, &str)]) {
-    for (index, (load, _, words)) in cases.iter().enumerate() {
-        let place = format!("group \"g{index}\".invalidated_by");
-        let own: Vec<String> =
-            found.iter().filter(|diagnostic| diagnostic.place == place).map(ToString::to_string).collect();
-        assert!(own.len() == 1 && own[0].contains(words), "{load}: {own:#?}");
+/// Asserts for each case whether its list gets the rules of its query.
+async fn assert_completed(cases: &[(&'static str, &'static str)], is_expected: bool) {
+    let postgres = postgres().await;
+    let checked = checked(&postgres.url("postgres"), cases.iter().copied()).await;
+    for (index, (load, _)) in cases.iter().enumerate() {
+        let first = checked.derived.get(&format!("g{index}")).and_then(|derived| derived.sentences.first());
+        assert_eq!(first.is_some_and(|sentence| sentence.contains("is incomplete")), is_expected, "{load}");
     }
+    assert_eq!(checked.into_diagnostics(), []);
 }
 
 #[tokio::test]
-async fn columns_that_spell_the_keys_cause_no_finding() {
+async fn a_list_whose_columns_spell_the_keys_stays_as_it_is() {
     let cases = [
         ("SELECT id FROM users WHERE id = $1", "users(id)"),
         ("SELECT id FROM users WHERE $1::int = id AND email LIKE '%(a = b'", "public.users(id; email)"),
@@ -107,75 +104,47 @@ async fn columns_that_spell_the_keys_cause_no_finding() {
         ("SELECT * FROM people WHERE number = $1", "users(id)"),
         ("SELECT title_of($1)", "posts(id)"),
     ];
-    let postgres = postgres().await;
-    let checked = checked(&postgres.url("postgres"), cases.into_iter()).await;
-    assert_eq!(old_values(&checked.advice), [] as [&Diagnostic; 0]);
-    assert_eq!(checked.into_diagnostics(), []);
+    assert_completed(&cases, false).await;
 }
 
 #[tokio::test]
-async fn check_warns_of_columns_that_cannot_match_the_captures() {
+async fn a_list_that_misses_rows_or_columns_is_completed() {
     let cases = [
-        ("SELECT * FROM arts WHERE slug = $1 AND lang = $2", "arts(lang, slug)", "did you mean \"arts(slug, lang)\"?"),
-        ("SELECT * FROM posts WHERE user_id = $1", "posts(id)", "did you mean \"posts(user_id)\"?"),
-        (
-            "SELECT id FROM users WHERE hash = decode($1, 'hex')",
-            "users(hash)",
-            "$1 is not the value of the column `hash`",
-        ),
-        (
-            "SELECT email FROM posts p JOIN users u ON u.id = user_id WHERE p.id = $1",
-            "posts(id) + users(id)",
-            "write \"users\" without",
-        ),
-        ("SELECT * FROM posts WHERE id > $1", "posts(id)", "$1 is not the value of the column `id`"),
-        ("SELECT * FROM events WHERE user_id = $1", "events(id)", "did you mean \"events(user_id)\"?"),
-        ("SELECT * FROM people WHERE email = $1", "users(id)", "did you mean \"users(email)\"?"),
-        ("SELECT * FROM posts WHERE user_id = $1 AND id <> 0", "posts(id)", "did you mean \"posts(user_id)\"?"),
-        (
-            "SELECT title FROM users u JOIN posts ON user_id = u.id WHERE u.id = $1",
-            "users(id)",
-            "add \"public.posts(user_id)\"",
-        ),
-        ("SELECT title FROM posts JOIN people ON number = user_id WHERE id = $1", "posts(id)", "add \"public.users\""),
-        ("SELECT s.id FROM users u JOIN users s ON s.boss = u.id WHERE u.id = $1", "users(id)", "add \"users(boss)\""),
-        (
-            "SELECT title FROM posts WHERE id = $1 ORDER BY user_id",
-            "posts(id; title)",
-            "write \"posts(id; title, user_id)\"",
-        ),
-        ("SELECT id FROM posts WHERE user_id = $1 LIMIT $2", "posts(id, *)", "did you mean \"posts(user_id, *)\"?"),
+        ("SELECT * FROM arts WHERE slug = $1 AND lang = $2", "arts(lang, slug)"),
+        ("SELECT * FROM posts WHERE user_id = $1", "posts(id)"),
+        ("SELECT id FROM users WHERE hash = decode($1, 'hex')", "users(hash)"),
+        ("SELECT email FROM posts p JOIN users u ON u.id = user_id WHERE p.id = $1", "posts(id) + users(id)"),
+        ("SELECT * FROM posts WHERE id > $1", "posts(id)"),
+        ("SELECT * FROM events WHERE user_id = $1", "events(id)"),
+        ("SELECT * FROM people WHERE email = $1", "users(id)"),
+        ("SELECT * FROM posts WHERE user_id = $1 AND id <> 0", "posts(id)"),
+        ("SELECT title FROM users u JOIN posts ON user_id = u.id WHERE u.id = $1", "users(id)"),
+        ("SELECT title FROM posts JOIN people ON number = user_id WHERE id = $1", "posts(id)"),
+        ("SELECT s.id FROM users u JOIN users s ON s.boss = u.id WHERE u.id = $1", "users(id)"),
+        ("SELECT title FROM posts WHERE id = $1 ORDER BY user_id", "posts(id; title)"),
+        ("SELECT id FROM posts WHERE user_id = $1 LIMIT $2", "posts(id, *)"),
     ];
-    let postgres = postgres().await;
-    let checked = checked(&postgres.url("postgres"), cases.iter().map(|(load, tables, _)| (*load, *tables))).await;
-    assert_each_is_found(&old_values(&checked.advice), &cases);
-    assert_eq!(checked.into_diagnostics(), []);
+    assert_completed(&cases, true).await;
 }
 
 #[tokio::test]
-async fn check_refuses_several_spellings_of_a_key_also_through_a_pooler() {
+async fn a_list_that_misses_other_spellings_of_a_key_is_completed() {
     let cases = [
-        ("SELECT id FROM users WHERE lower(email) = lower($1)", "users(email)", "as in email = $1"),
-        ("SELECT id FROM users WHERE email = trim($1)", "users(email)", "several spellings"),
-        ("SELECT id FROM users WHERE email ILIKE $1", "users(email)", "several spellings"),
-        ("SELECT id FROM users WHERE id = $1::text::int", "users(id)", "several spellings"),
-        ("SELECT id FROM users WHERE id = $1::numeric", "users(id)", "several spellings"),
-        ("SELECT id FROM users WHERE u = $1::text::uuid", "users(u)", "several spellings"),
-        ("SELECT id FROM users WHERE day = $1::text::date", "users(day)", "several spellings"),
-        ("SELECT id FROM users WHERE email::citext = $1::text::citext", "users(email)", "several spellings"),
-        ("SELECT id FROM users WHERE email::int = $1", "users(email)", "several spellings"),
+        ("SELECT id FROM users WHERE lower(email) = lower($1)", "users(email)"),
+        ("SELECT id FROM users WHERE email = trim($1)", "users(email)"),
+        ("SELECT id FROM users WHERE email ILIKE $1", "users(email)"),
+        ("SELECT id FROM users WHERE id = $1::text::int", "users(id)"),
+        ("SELECT id FROM users WHERE id = $1::numeric", "users(id)"),
+        ("SELECT id FROM users WHERE u = $1::text::uuid", "users(u)"),
+        ("SELECT id FROM users WHERE day = $1::text::date", "users(day)"),
+        ("SELECT id FROM users WHERE email::citext = $1::text::citext", "users(email)"),
+        ("SELECT id FROM users WHERE email::int = $1", "users(email)"),
         (
             "SELECT title FROM users u FULL JOIN posts ON user_id = u.id WHERE u.id = $1::text::int",
             "users + posts(user_id)",
-            "several spellings",
         ),
     ];
-    let postgres = postgres().await;
-    let pooler = TestPgBouncer::start(&postgres, PoolMode::Statement).await;
-    for url in [postgres.url("postgres"), pooler.url("postgres")] {
-        let checked = checked(&url, cases.iter().map(|(load, tables, _)| (*load, *tables))).await;
-        assert_each_is_found(&checked.into_diagnostics().iter().collect::<Vec<_>>(), &cases);
-    }
+    assert_completed(&cases, true).await;
 }
 
 #[tokio::test]

@@ -83,6 +83,10 @@ async fn check_configured(config: &Config) -> Findings {
     diagnostics.extend_from_slice(&config.warnings);
     let (served, table_diagnostics) = list_tables(config).await;
     let groups: Vec<GroupConfig> = config.groups.iter().chain(&served.groups).cloned().collect();
+    let (groups, without_feed) = match &config.origin {
+        Some(origin) => forebay_advisor::with_feeds(origin, groups).await,
+        None => (groups, Vec::new()),
+    };
     let mut checked = match &config.origin {
         Some(origin) => forebay_advisor::examine(origin.clone(), groups.clone()).await,
         None => CheckReport::default(),
@@ -114,6 +118,7 @@ async fn check_configured(config: &Config) -> Findings {
             .chain(tables::forgotten_groups(config))
             .chain(served.passed_over)
             .chain(served.warnings)
+            .chain(without_feed)
             .chain(without_repeated_fixes(advice))
             .collect(),
         risks: config.risks(),

@@ -536,8 +536,8 @@ static SETTINGS: &[Setting] = &[
         "feed",
         "FEED",
         "auto",
-        "The change feed of --tables and --queries: auto (the best one that Postgres allows) or notify (triggers, also \
-         in an SQLite file)",
+        "The change feed of --tables, --queries and groups that name none: auto (the best one that Postgres allows) or \
+         notify (triggers, also in an SQLite file)",
     )
     .of_nodes(NO_LOADS),
     Setting::new(

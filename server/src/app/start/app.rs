@@ -124,6 +124,10 @@ impl App {
                 (ClusterRole::Frontend(frontend), _) => (None, Some(as_frontend(frontend, config.threads, &access)?)),
                 (ClusterRole::Alone | ClusterRole::Member(_), _) => (None, None),
             };
+            if let (Some(origin), None) = (&origin, &cluster) {
+                // A node without a cluster has no upgrade to wait for.
+                origin.set_feed_choices(Some(Default::default())).await;
+            }
             let node = build(config, address, ports, origin, cluster, &access)?;
             for parameter in &config.parameters {
                 parameter.apply(&node);

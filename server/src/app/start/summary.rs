@@ -27,11 +27,12 @@ const NAMES_SHOWN: usize = 8;
 /// Waits until the process is ready, and logs the summary.
 pub(crate) async fn log_when_ready(node: &Node, config: &Config, ports: Ports) {
     until(|| node.is_ready() && has_agreed_groups(node)).await;
-    let served = node.cache.origin.as_ref().map(|origin| origin.groups());
-    let groups: Vec<&Group> = served.iter().flat_map(|groups| groups.iter()).collect();
     let is_starting = |feed| feed_state(node, feed) == Some(FeedState::Starting);
-    let have_tried = || !groups.iter().filter_map(|group| group.change_feed()).any(is_starting);
+    let have_tried =
+        || !node.cache.served_groups().is_some_and(|it| it.iter().filter_map(Group::change_feed).any(is_starting));
     let _late = tokio::time::timeout(FEED_WAIT, until(have_tried)).await;
+    let served = node.cache.served_groups();
+    let groups: Vec<&Group> = served.iter().flat_map(|groups| groups.iter()).collect();
 
     let summary = Summary { node, config, ports, groups };
     info!("Forebay {} is ready, as {}", env!("CARGO_PKG_VERSION"), summary.role());

@@ -1,7 +1,9 @@
-//! The facts in the cluster's state that concern all feeds: their server, and an operator's pause.
+//! The facts in the cluster's state that concern all feeds: their groups, their server, and an
+//! operator's pause.
 
+use forebay_cluster::levels;
 use forebay_cluster::state::{ClusterState, Fact, StateChange, Subject};
-use forebay_origin::{Origin, ServerId};
+use forebay_origin::{FeedChoices, Origin, ServerId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +31,8 @@ pub struct ServerChange {
 
 /// Tells the origin what a state of the cluster means for its feeds and its connections.
 pub async fn apply(origin: &Origin, state: &ClusterState) {
+    let choices = || FeedChoices::from_text(state.facts().get(Subject::FeedChoices).unwrap_or_default());
+    origin.set_feed_choices((state.level() >= levels::CHOSEN_FEEDS).then(choices)).await;
     origin.set_feeds_paused(FeedRequest::of(state).pauses).await;
 }
 

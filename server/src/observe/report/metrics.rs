@@ -261,7 +261,7 @@ fn freshness(node: &Node, families: &mut Families) {
     let retained = feeds.iter().map(|(feed, status)| (label(feed), status.retained_bytes as f64));
     let leftover = freshness.leftover_bytes().map(|bytes| (label(&Feed::Wal), bytes as f64));
     families.gauges("forebay_feed_retained_bytes", help, retained.chain(leftover));
-    let help = "Groups with invalidated_by whose changes no feed reports. Their entries expire after --feed-down-ttl.";
+    let help = "Groups with a feed that does not report their changes. Their entries expire after --feed-down-ttl.";
     let unfollowed = node.cache.origin.as_ref().map_or(0, |origin| origin.groups().unfollowed().count());
     families.gauge("forebay_unfollowed_groups", help, unfollowed as f64);
     let help = "Messages at Kafka's brokers that the feed has not read yet.";

@@ -1,4 +1,5 @@
-//! Keeps the rules of a feed's groups with `invalidated_by = "auto"` up to date.
+//! Keeps the rules of a feed's groups with `invalidated_by = "auto"` up to date, and completes
+//! the lists of the other groups.
 //!
 //! **Invariant.** *A feed covers such a group only with rules that were derived after the last
 //! change of the group's definitions.* Each attempt is stamped with the sum of the definitions from
@@ -14,6 +15,7 @@ use forebay_origin::internals::{Name, SessionError};
 use forebay_origin::{Derived, Diagnostic, Feed, GroupConfig, Keying, TableName};
 
 use super::analyzer::QueryAnalyzer;
+use super::lists;
 use super::needs::Need;
 use super::rules::{Analysis, hides_all_rows};
 use super::walk::Walked;
@@ -22,6 +24,7 @@ use super::walk::Walked;
 const NO_PRIVILEGE: &str = "42501";
 const LOCKED: &str = "55P03";
 
+const COMPLETED: &str = "the list of invalidated_by is incomplete, so these rules apply in addition:";
 const BLIND: &str = "the result can change without a change of its tables, because of";
 const BY_HAND: &str = "name the tables in a list, such as invalidated_by = [\"products(id)\"]";
 
@@ -48,7 +51,8 @@ struct Attempt {
     group: GroupConfig,
     sum: u64,
     /// After a failure, these are the former rules. So the feed keeps its triggers and tables.
-    analysis: Analysis,
+    /// `None` for a list that needs no further rules.
+    analysis: Option<Analysis>,
     failure: Option<SessionError>,
 }
 
@@ -72,17 +76,21 @@ impl Deriver {
 
     /// Forgets all groups but those of `groups` that use `feed`.
     pub(crate) fn retain(&mut self, groups: &[GroupConfig], feed: Feed) {
-        let is_derived = |group: &&GroupConfig| group.is_auto && group.change_feed() == Some(feed);
+        let is_derived = |group: &&GroupConfig| is_analysed(group) && group.change_feed() == Some(feed);
         let autos: HashMap<&String, _> = groups.iter().filter(is_derived).map(|it| (&it.name, it)).collect();
-        self.attempts.retain(|name, attempt| autos.get(name).is_some_and(|group| group.is_defined_as(&attempt.group)));
+        let is_same = |one: &GroupConfig, other: &GroupConfig| {
+            one.is_defined_as(other) && one.invalidated_by == other.invalidated_by
+        };
+        self.attempts.retain(|name, attempt| autos.get(name).is_some_and(|group| is_same(group, &attempt.group)));
     }
 
     /// The group with its derived rules as `invalidated_by`.
     pub(crate) fn with_rules(&self, group: &GroupConfig) -> GroupConfig {
-        // Former rules are of no use after a lasting failure.
-        let analysis = self.analysis(group).filter(|_| self.failure(group).is_none_or(is_passing));
-        let invalidated_by = analysis.map_or(&group.invalidated_by, |analysis| &analysis.rules).clone();
-        GroupConfig { invalidated_by, ..group.clone() }
+        // Former rules are of no use after a lasting failure, unless they complete a list.
+        let is_valid = !group.is_auto || self.failure(group).is_none_or(is_passing);
+        let Some(analysis) = self.analysis(group).filter(|_| is_valid) else { return group.clone() };
+        let invalidated_by = [&group.invalidated_by[..], &analysis.rules].concat();
+        GroupConfig { invalidated_by, is_auto: true, ..group.clone() }
     }
 
     /// The part of the rules that every node needs, for a result of [`Self::with_rules`]. `remarks`
@@ -120,7 +128,7 @@ impl Deriver {
     }
 
     fn analysis(&self, group: &GroupConfig) -> Option<&Analysis> {
-        self.attempts.get(&group.name).map(|attempt| &attempt.analysis)
+        self.attempts.get(&group.name)?.analysis.as_ref()
     }
 
     /// True if the last attempt was made with these definitions.
@@ -159,10 +167,10 @@ impl Deriver {
                 walked = walked
                     .and_then(|it| self.refusal(&it).map_or(Ok(it), |reason| Err(SessionError::unfit(reason, ""))));
             }
-            let former = self.attempts.remove(&group.name).map(|attempt| attempt.analysis).unwrap_or_default();
+            let former = self.attempts.remove(&group.name).and_then(|attempt| attempt.analysis);
             let (analysis, failure) = match walked {
-                Ok(walked) => (Analysis::of(group, &walked), None),
-                Err(error) => (former, Some(error)),
+                Ok(walked) => (missing_rules(group, &walked), None),
+                Err(error) => (former.or_else(|| group.is_auto.then(Analysis::default)), Some(error)),
             };
             if let Some(error @ SessionError::Unreachable(_)) = &failure {
                 analyzer = Err(error.clone());
@@ -195,7 +203,8 @@ impl Deriver {
 
     /// The reason why no feed can cover the group.
     pub(crate) fn obstacle(&self, group: &GroupConfig) -> Option<Diagnostic> {
-        let Attempt { analysis, failure, .. } = self.attempts.get(&group.name)?;
+        let attempt = self.attempts.get(&group.name).filter(|attempt| attempt.group.is_auto)?;
+        let (analysis, failure) = (attempt.analysis.as_ref()?, &attempt.failure);
         let (problem, hint) = match failure {
             Some(error) if group.is_learned() => (error.to_string(), String::new()),
             Some(SessionError::Statement { code, message, .. }) if code == NO_PRIVILEGE && message.contains("temp") => {
@@ -210,7 +219,7 @@ impl Deriver {
             }
             None if analysis.rules.is_empty() => (
                 "the query itself reads no table".to_owned(),
-                format!("leave invalidated_by out and set a `ttl`, or {BY_HAND}"),
+                format!("write invalidated_by = [] and set a `ttl`, or {BY_HAND}"),
             ),
             None => return None,
         };
@@ -239,6 +248,23 @@ impl Deriver {
             .chain(is_blind.then(|| group.diagnostic("invalidated_by", blind_spots(analysis), hint)))
             .collect()
     }
+}
+
+/// True if a feed analyses the group's query. The list of a plain table is always complete.
+pub(crate) fn is_analysed(group: &GroupConfig) -> bool {
+    group.is_auto || !group.is_of_table
+}
+
+/// The rules of the query, unless the group's list covers it.
+fn missing_rules(group: &GroupConfig, walked: &Walked) -> Option<Analysis> {
+    if !group.is_auto && lists::is_complete(group, walked) {
+        return None;
+    }
+    let mut analysis = Analysis::of(group, walked);
+    if !group.is_auto {
+        analysis.sentences.insert(0, COMPLETED.to_owned());
+    }
+    Some(analysis)
 }
 
 /// True if the same attempt can succeed a moment later.

@@ -81,11 +81,6 @@ impl<'w> Combination<'w> {
         done
     }
 
-    /// The same edges, and `more`.
-    pub(super) fn with(&self, more: &'w [Edge]) -> Combination<'w> {
-        Combination { edges: self.edges.iter().copied().chain(more).collect(), facts: self.facts.clone() }
-    }
-
     /// The edges of a use, including those that follow from `a = b` and `b = c`.
     pub(super) fn reached_from(&self, usage: usize) -> Vec<Edge> {
         let mut reached: Vec<Edge> =

@@ -129,7 +129,7 @@ pub(super) fn hides_all_rows(group: &GroupConfig, table: &str) -> Diagnostic {
 }
 
 /// The columns that the query reads. Empty if it reads all, so that every update counts.
-pub(super) fn relevant(usage: &Use) -> Vec<String> {
+fn relevant(usage: &Use) -> Vec<String> {
     usage.read.iter().filter(|read| read.len() < usage.table().columns.len()).flatten().cloned().collect()
 }
 

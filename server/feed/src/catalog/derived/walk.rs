@@ -20,7 +20,7 @@ use std::sync::Arc;
 use forebay_origin::internals::{ARRAY, Element, Fold, Spelling};
 
 use super::constant;
-use super::facts::{Edge, Facts};
+use super::facts::Facts;
 use super::needs::Need;
 use super::schema::{DEFAULT_COLLATION, Relation, Schema, element_spelling};
 use super::term::{Capture, Term, Value};
@@ -52,8 +52,6 @@ const NAME: u32 = 19;
 pub(super) struct Walked {
     pub(super) uses: Vec<Use>,
     pub(super) facts: Facts,
-    /// Columns that the query compares with a capture after casts, or without regard to case.
-    pub(super) similar: Vec<Edge>,
     /// The parts of the query whose changes no feed reports.
     pub(super) blind_spots: BTreeSet<String>,
     /// The tables of which row-level security hides every row.

@@ -155,7 +155,7 @@ impl Found {
             _ => Some("no table"),
         };
         if let Some(kind) = kind {
-            let hint = "name the tables in this database that it reads; or leave invalidated_by out and set a ttl";
+            let hint = "name the tables in this database that it reads; or write invalidated_by = [] and set a ttl";
             return Some((format!("`{table}` is {kind}, and feeds report changes of tables only"), hint.to_owned()));
         }
         if let Some(table) = self.unlogged.as_ref().filter(|_| feed == Feed::Wal) {

@@ -36,7 +36,7 @@ impl CachedCatalog {
         let mut gone: HashMap<&str, &GroupConfig> = self.groups.iter().map(|group| (&*group.name, group)).collect();
         let mut outdated = HashSet::new();
         for group in groups {
-            if gone.remove(&*group.name) != Some(group) {
+            if gone.remove(&*group.name).is_none_or(|it| it != group || it.change_feed() != group.change_feed()) {
                 outdated.insert(group.name.clone());
             }
         }

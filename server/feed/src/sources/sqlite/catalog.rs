@@ -71,7 +71,7 @@ impl SqliteCatalog {
         database: &mut SqliteDatabase,
         group: &GroupConfig,
     ) -> Result<Vec<Invalidation>, SessionError> {
-        let mut rules = if group.is_auto { derive(database, group).await? } else { group.invalidated_by.clone() };
+        let mut rules = if group.is_auto { derive(database, group).await? } else { complete(database, group).await? };
         let mut derived = Derived::default();
         for rule in &mut rules {
             let followed = follow(&mut self.tables, database, &rule.table).await?;
@@ -96,13 +96,33 @@ impl SqliteCatalog {
 
 /// The rules for `"auto"`. SQLite shows the tables of a query, but not its conditions.
 async fn derive(database: &mut SqliteDatabase, group: &GroupConfig) -> Result<Vec<Invalidation>, SessionError> {
-    let query = Query::parse(&group.load).map_err(|error| SessionError::unfit(error.to_string(), ""))?;
-    let inputs = QueryInputs::of(database, &query.replace(|_| "?1".to_owned())).await?;
+    let inputs = inputs_of(database, group).await?;
     if let Some(spot) = inputs.blind_spot.filter(|_| group.ttl.is_none()) {
         let problem = format!("the result may change without a change of its tables, because of {spot}");
         return Err(SessionError::unfit(problem, "give the group a `ttl`, or name the tables in a list"));
     }
-    Ok(inputs.tables.into_iter().map(|name| Invalidation::of(TableName { schema: None, name }, Vec::new())).collect())
+    Ok(inputs.tables.into_iter().map(any_change_of).collect())
+}
+
+/// The group's list, and a rule for each table of its query that the list lacks. The check of the
+/// list explains a missing table better than the query's error does.
+async fn complete(database: &mut SqliteDatabase, group: &GroupConfig) -> Result<Vec<Invalidation>, SessionError> {
+    let tables = match inputs_of(database, group).await {
+        Err(SessionError::Statement { .. } | SessionError::Unfit { .. }) => BTreeSet::new(),
+        inputs => inputs?.tables,
+    };
+    let is_lacking = |name: &String| !group.invalidated_by.iter().any(|it| it.table.name.eq_ignore_ascii_case(name));
+    let lacking = tables.into_iter().filter(is_lacking).map(any_change_of);
+    Ok(group.invalidated_by.iter().cloned().chain(lacking).collect())
+}
+
+async fn inputs_of(database: &mut SqliteDatabase, group: &GroupConfig) -> Result<QueryInputs, SessionError> {
+    let query = Query::parse(&group.load).map_err(|error| SessionError::unfit(error.to_string(), ""))?;
+    QueryInputs::of(database, &query.replace(|_| "?1".to_owned())).await
+}
+
+fn any_change_of(name: String) -> Invalidation {
+    Invalidation::of(TableName { schema: None, name }, Vec::new())
 }
 
 async fn follow<'t>(

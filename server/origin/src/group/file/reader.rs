@@ -10,6 +10,7 @@ use crate::config::diagnostic::{Diagnostic, nearest};
 use crate::config::duration;
 use crate::config::lines::{Lines, Span};
 use crate::group::diagnostics::check_group;
+use crate::group::feed_choice::ChosenFeed;
 use crate::group::invalidation::{Invalidation, InvalidationError};
 use crate::group::pattern::KeyPattern;
 use crate::group::{Feed, GroupConfig, Places, Reads, Refresh, Shape, WriteStrategy};
@@ -73,22 +74,28 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         if self.value("min_acks").is_some() {
             self.refuse("min_acks", "this setting applies to all keys of a node", "set --min-acks on each node");
         }
-        let is_auto = self.is_auto();
+        let (invalidated_by, feed) = (self.invalidated_by(), self.feed());
+        let (refresh, reads) = (self.refresh(), self.reads());
+        let needs_feed = feed.is_some() || refresh == Refresh::OnChange || reads == Reads::Current;
+        let is_implied = self.value("invalidated_by").is_none() && !needs_feed;
         let group = GroupConfig {
             load_many: self.text("load_many").map(Cow::into_owned),
             ttl: self.ttl(),
             ttl_jitter: self.ttl_jitter(),
             absent_ttl: self.absent_ttl(),
-            refresh: self.refresh(),
+            refresh,
             stale_if_error: self.duration("stale_if_error"),
             write: self.write(),
             preload: self.text("preload").map(Cow::into_owned),
             save: self.text("save").map(Cow::into_owned),
             remove: self.text("remove").map(Cow::into_owned),
-            is_auto,
-            invalidated_by: if is_auto { Vec::new() } else { self.invalidated_by() },
-            feed: self.feed(),
-            reads: self.reads(),
+            is_auto: invalidated_by.is_empty() && !self.is_unfollowed(),
+            is_implied,
+            invalidated_by,
+            feed,
+            // An implied group gets its feed when all nodes can follow it.
+            chosen: ChosenFeed((!is_implied).then_some(Feed::Wal)),
+            reads,
             read_only: self.value("read_only").is_some().then(|| self.switch("read_only")),
             compresses: self.switch("compress"),
             places: self.places(),
@@ -178,12 +185,8 @@ impl<'r, 'i> GroupReader<'r, 'i> {
                 Refresh::Early
             }
             Some("on_change") => {
-                if self.value("invalidated_by").is_none() {
-                    self.refuse(
-                        "refresh",
-                        "it has no effect without `invalidated_by`",
-                        "write invalidated_by = \"auto\"",
-                    );
+                if self.is_unfollowed() {
+                    self.refuse("refresh", "it has no effect with invalidated_by = []", "leave invalidated_by out");
                 }
                 Refresh::OnChange
             }
@@ -237,13 +240,14 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         self.text(setting).map(|text| text.to_ascii_lowercase())
     }
 
-    fn is_auto(&mut self) -> bool {
-        matches!(self.value("invalidated_by"), Some(DeValue::String(text)) if text.eq_ignore_ascii_case("auto"))
+    fn is_unfollowed(&self) -> bool {
+        matches!(self.value("invalidated_by"), Some(DeValue::Array(list)) if list.is_empty())
     }
 
     fn invalidated_by(&mut self) -> Vec<Invalidation> {
         let texts: Option<Vec<&str>> = match self.value("invalidated_by") {
             None => return Vec::new(),
+            Some(DeValue::String(text)) if text.eq_ignore_ascii_case("auto") => return Vec::new(),
             Some(DeValue::Array(list)) => list.iter().map(|item| item.get_ref().as_str()).collect(),
             Some(_) => None,
         };

@@ -170,7 +170,10 @@ async fn await_barrier(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
     let view = loop {
         match cache.freshness.view_of(feed) {
             Some(view) => break view,
-            None if leads(cache) => tokio::time::sleep(RETRY_PAUSE).await,
+            // Its groups may get another feed before it starts.
+            None if leads(cache) && cache.served_groups().is_some_and(|it| it.user_of(feed).is_some()) => {
+                tokio::time::sleep(RETRY_PAUSE).await
+            }
             None => return Err(SyncError::NoLeader),
         }
     };

@@ -4,7 +4,7 @@ use forebay_origin::internals::{Accepted, Filter, Spelling};
 
 use super::conditions::IsPossible;
 use super::{Narrowed, Source, Walk};
-use crate::catalog::derived::facts::{Edge, Fact};
+use crate::catalog::derived::facts::Fact;
 use crate::catalog::derived::operator::Operator;
 use crate::catalog::derived::term::{Capture, Term, Value};
 use crate::catalog::derived::tree::Tree;
@@ -25,7 +25,6 @@ impl<'t> Walk<'t> {
         if let Some(is_possible) = self.pin(condition, narrowed) {
             return is_possible;
         }
-        self.note_similar(condition);
         match (condition.kind(), condition.get("args").items(), condition.word("booltesttype")) {
             ("BOOLEXPR", [negated], _) => match self.distinct_capture(negated) {
                 Some(capture) => {
@@ -129,22 +128,6 @@ impl<'t> Walk<'t> {
             _ => " by another operator than an exact =",
         };
         self.found.uses[value.usage].note(&format!("`{}` is compared with {other}{how}", value.column));
-    }
-
-    fn note_similar(&mut self, condition: &'t Tree) {
-        let function = condition.number("opfuncid").and_then(|oid| self.schema.functions.get(&oid));
-        let ([left, right], Some(function)) = (condition.get("args").items(), function) else { return };
-        let sides = [left, right].map(|side| self.without_folding(side));
-        if (function.name.ends_with("eq") || function.name.ends_with("iclike"))
-            && sides.iter().all(|it| it.kind() == "VAR")
-        {
-            match sides.map(|side| self.term(side)) {
-                [Term::Column(from), to @ Term::Capture(_)] | [to @ Term::Capture(_), Term::Column(from)] => {
-                    self.found.similar.push(Edge { from, to });
-                }
-                _ => {}
-            }
-        }
     }
 
     fn without_folding(&self, mut tree: &'t Tree) -> &'t Tree {

@@ -16,7 +16,7 @@ export async function changes() {
 function draw({ feeds, commits, silent }) {
   const noFeed = silent.length
     ? "No node that answers reads a feed."
-    : "No feed runs. A group needs `invalidated_by` for one, and SQLite's tables need `--feed notify`.";
+    : "No feed runs. A group with `invalidated_by = []` has none, and SQLite's tables need `--feed notify`.";
   const ifEmpty = feeds.length ? "Change a row, and its commit appears here." : noFeed;
   return [
     card(
