@@ -5,6 +5,7 @@ mod checker;
 mod commits;
 mod ddl;
 mod derived;
+mod handover;
 mod learned;
 mod sqlite;
 mod switchovers;

@@ -10,6 +10,7 @@ use forebay_origin::{KafkaConfig, Origin, OriginConfig, ReplicaIdentity};
 use super::change::Checkpoint;
 use crate::objects::aside::AsideTables;
 use crate::runtime::verifier::Endpoints;
+use crate::sources::wal::temporary::TemporarySlots;
 
 /// The configuration of a feed, and its limits.
 #[derive(Debug, Clone)]
@@ -52,6 +53,10 @@ pub struct FeedConfig {
     pub is_paused: Arc<AtomicBool>,
     /// The tables that the feed `wal` leaves to migrations.
     pub aside: Arc<AsideTables>,
+    /// True if the feed `wal` may use a temporary slot.
+    pub is_upgraded: Arc<AtomicBool>,
+    /// Counts this feed's slot while it is temporary.
+    pub temporary_slots: TemporarySlots,
     /// True if the feed sends [marks](super::FeedEvent::Mark).
     pub sends_marks: bool,
 }
@@ -67,6 +72,7 @@ impl FeedConfig {
             max_retained: *feed_max_retained,
             kafka,
             replica_identity: origin.config().replica_identity,
+            is_upgraded: Arc::clone(origin.is_upgraded()),
             is_paused: Arc::clone(origin.feeds_paused()),
             ..FeedConfig::new(term, checkpoint)
         }
@@ -92,6 +98,8 @@ impl FeedConfig {
             endpoints: None,
             is_paused: Arc::default(),
             aside: Arc::default(),
+            is_upgraded: Arc::default(),
+            temporary_slots: TemporarySlots::default(),
             sends_marks: false,
         }
     }

@@ -72,8 +72,8 @@ impl ChangeFeed {
         self.health.status()
     }
 
-    /// Ends the feed and waits for its task. If the feed has a replication slot, the slot stays for
-    /// the next feed leader.
+    /// Ends the feed and waits for its task. A lasting replication slot stays for the next feed
+    /// leader, and a temporary one stays for a few seconds.
     pub async fn close(mut self) {
         self.closing.cancel();
         // Wakes the task if it waits for room in the queue.

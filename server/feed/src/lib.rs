@@ -32,6 +32,7 @@ pub use runtime::lookup::{Lookups, MAX_KEYS_OF_LOOKUP};
 pub use runtime::verifier::Endpoints;
 pub use runtime::visibility::{Seen, Visibility};
 pub use sources::wal::slot::ListedSlot;
+pub use sources::wal::temporary::TemporarySlots;
 pub use status::{ASIDE, FeedCounts, FeedState, FeedStatus, PAUSED};
 
 pub use objects::examine::{examine, try_feeds};

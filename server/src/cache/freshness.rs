@@ -68,7 +68,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
-use forebay_feed::{FeedStatus, FeedView};
+use forebay_feed::{FeedStatus, FeedView, TemporarySlots};
 use forebay_origin::Feed;
 use parking_lot::Mutex;
 
@@ -97,6 +97,8 @@ pub struct Freshness {
     pub meter: meter::samples::Meter,
     /// The feeds that this node follows as the feed leader.
     followed: Mutex<Vec<(Feed, FeedView)>>,
+    /// The slot of the feed `wal`, if it would end with this process.
+    pub(crate) temporary_slots: TemporarySlots,
     /// The log that the database keeps for a replication slot that no group needs, in bytes.
     leftover_bytes: AtomicU64,
 }

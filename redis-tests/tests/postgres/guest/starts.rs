@@ -136,14 +136,34 @@ fn the_tables_of_an_extension_are_left_out() {
 }
 
 #[test]
-fn check_and_the_log_warn_of_an_unlimited_slot() {
-    let mut guest =
-        Guest::of(Database::start_with(USERS, &[("max_slot_wal_keep_size", "-1")]), "", &["--tables", "all"]);
-    guest.await_log("max_slot_wal_keep_size is unlimited");
-    let check =
-        forebay_command().args(["check", "--tables", "all", "--origin", &guest.database.url()]).output().unwrap();
-    assert!(check.status.success());
-    assert!(
-        String::from_utf8_lossy(&[check.stdout, check.stderr].concat()).contains("max_slot_wal_keep_size is unlimited")
-    );
+fn a_slot_outlasts_its_node_only_while_the_database_limits_it() {
+    let mut guest = Guest::of(Database::start_with(USERS, &[("max_slot_wal_keep_size", "-1")]), "", &["--tables", "all"]);
+    let check = forebay_command().args(["check", "--tables", "all", "--origin", &guest.database.url()]).output().unwrap();
+    assert!(check.status.success() && String::from_utf8_lossy(&check.stdout).contains("uses a temporary slot"));
+    let (slots, gaps) = ("SELECT temporary FROM pg_replication_slots", guest.figure("feed_wal_gaps"));
+    assert_eq!(guest.database.sql(slots), "t");
+    for (limit, is_temporary, name) in [("1GB", "f", "Eva"), ("-1", "t", "Ida")] {
+        guest.database.sql(&format!("ALTER SYSTEM SET max_slot_wal_keep_size = '{limit}'"));
+        guest.database.sql("SELECT pg_reload_conf()");
+        // The feed checks the settings only while the database commits.
+        let changed = format!("UPDATE users SET name = name WHERE id = 2; {slots}");
+        assert!(eventually(TIMEOUT, || guest.database.sql(&changed) == is_temporary));
+        let row = format!(r#"{{"id":1,"name":"{name}"}}"#);
+        guest.assert_change("users:1", &format!("UPDATE users SET name = '{name}' WHERE id = 1"), &row);
+    }
+    assert_eq!(guest.figure("feed_wal_gaps"), gaps);
+    drop(guest.node);
+    guest.database.await_sql(slots, "");
+}
+
+#[test]
+fn a_temporary_slot_advances_although_the_feed_may_not_confirm() {
+    let settings = [("max_slot_wal_keep_size", "-1"), ("synchronous_standby_names", "*"), ("synchronous_commit", "local")];
+    let mut guest = Guest::of(Database::start_with(USERS, &settings), &names("users", "wal"), &[]);
+    let (before, gaps) = (guest.database.sql("SELECT pg_current_wal_lsn()"), guest.figure("feed_wal_gaps"));
+    guest.database.sql("SELECT pg_logical_emit_message(true, 'filler', repeat('x', 17 << 20))");
+    let is_advanced = format!("SELECT temporary AND confirmed_flush_lsn > '{before}' FROM pg_replication_slots");
+    guest.database.await_sql(&is_advanced, "t");
+    guest.assert_change("users:1", "UPDATE users SET name = 'Eva'", "Eva");
+    assert_eq!((guest.figure("feed_wal_gaps"), guest.figure("feed_wal_interruptions")), (gaps, 0));
 }

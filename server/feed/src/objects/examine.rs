@@ -18,7 +18,7 @@ use crate::runtime::context::is_wanted;
 use crate::sources::kafka::{check_tables, check_topics};
 use crate::sources::notify::triggers::{Present, TriggerPlan, script};
 use crate::sources::wal::publication::{Publication, by_admin};
-use crate::sources::wal::server::{server_diagnostic, unlimited_log};
+use crate::sources::wal::server::{is_log_unlimited, server_diagnostic};
 use crate::sources::wal::slot::ListedSlot;
 use crate::sources::wal::trial::start_briefly;
 
@@ -160,7 +160,10 @@ impl Examined {
         rights: &Rights,
     ) -> Result<(), SessionError> {
         self.diagnostics.extend(server_diagnostic(connection).await?);
-        self.advice.extend(unlimited_log(connection).await?);
+        if is_log_unlimited(connection).await? {
+            self.comment("max_slot_wal_keep_size is unlimited, so the feed \"wal\" uses a temporary slot");
+            self.comment("with a limit, the entries also outlast a lost connection or a crash of the feed leader");
+        }
         let name = self.name.clone();
         let slots = ListedSlot::all(connection).await?;
         self.advice.extend(slots.iter().filter(|slot| !slot.is_active && !slot.is_of(&name)).map(unread_slot));

@@ -154,6 +154,8 @@ pub(crate) async fn remove(connection: &mut PgConnection, name: &str, feed: Feed
     }
     let are_gone = match feed {
         Feed::Wal => {
+            // A closed feed keeps its temporary slot for a successor.
+            Slot::end_temporary(connection, name).await?;
             let are_gone = Slot::drop_all(connection, name, "").await?;
             let may_drop = are_gone && !restores::is_running(connection).await?;
             for (name, _) in Publication::all(connection, name).await?.iter().filter(|_| may_drop) {

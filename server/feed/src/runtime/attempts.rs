@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use forebay_origin::Feed;
 use forebay_origin::internals::SessionError;
+use futures_util::FutureExt;
 
 use super::context::{End, FeedContext, is_wanted};
 use super::verifier::MOVED;
@@ -45,6 +46,7 @@ pub(crate) async fn follow_until_closed<S: Source>(mut source: S) {
         let FeedContext { closing, verifier, queue, config, .. } = source.context();
         let (closing, verifier, queue, sends_marks) =
             (closing.clone(), Arc::clone(verifier), queue.clone(), config.sends_marks);
+        let slots = config.temporary_slots.clone();
         let moved = async {
             let proven_at = verifier.moved().await;
             // The later marks were about the former server.
@@ -54,7 +56,7 @@ pub(crate) async fn follow_until_closed<S: Source>(mut source: S) {
             tokio::time::sleep(S::TIME_TO_LEAVE).await;
         };
         let end = tokio::select! {
-            () = closing.cancelled() => End::Closed,
+            () = closing.cancelled().then(|()| slots.handed_over()) => End::Closed,
             Err(end) = source.follow() => end,
             () = moved => End::Moved,
             Some(()) = paused => End::Paused,

@@ -148,6 +148,14 @@ pub(crate) enum End {
     Moved,
 }
 
+/// The earlier feed leaders whose sessions stay open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Spared {
+    None,
+    /// The feed `wal` ends these sessions when it has copied the slot.
+    WithTemporarySlot,
+}
+
 impl From<SessionError> for End {
     fn from(error: SessionError) -> Self {
         End::Failed(error)
@@ -374,19 +382,22 @@ impl FeedContext {
         ];
         let (mut control, followed) = self.ask(address.connect_as(&self.connection_name(), &settings)).await?;
         self.verifier.follow(followed);
-        self.ask(self.end_earlier_terms(&mut control)).await?;
+        self.end_earlier_terms(&mut control, Spared::WithTemporarySlot).await?;
         Ok(control)
     }
 
     /// The session of a feed leader that hangs can hold a snapshot, which stops VACUUM in the whole
     /// database. With alternating users, that leader may have logged in as a member of this role.
-    async fn end_earlier_terms(&self, control: &mut PgConnection) -> Result<(), SessionError> {
+    pub(crate) async fn end_earlier_terms(&self, control: &mut PgConnection, spared: Spared) -> Result<(), SessionError> {
         let sql = "SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
                    WHERE datname = current_database() AND (usename IN (session_user, current_user) OR usesysid IN ( \
                    SELECT member FROM pg_catalog.pg_auth_members WHERE pg_catalog.pg_get_userbyid(roleid) = current_user)) \
-                   AND substring(application_name FROM '^' || $1 || '([0-9]+)$')::numeric < $2::text::numeric";
+                   AND substring(application_name FROM '^' || $1 || '([0-9]+)$')::numeric < $2::text::numeric \
+                   AND NOT ($3 AND application_name IN (SELECT holder.application_name FROM pg_catalog.pg_stat_activity holder \
+                   JOIN pg_catalog.pg_replication_slots slot ON slot.active_pid = holder.pid AND slot.temporary))";
         let query = sqlx::query(sql).bind(connection_prefix(&self.config.name)).bind(self.config.term.to_string());
-        match query.execute(control).await.map_err(session_error) {
+        let query = query.bind(spared == Spared::WithTemporarySlot);
+        match self.ask(async { query.execute(control).await.map_err(session_error) }).await {
             Err(error @ SessionError::Statement { .. }) => {
                 tracing::warn!(%error, "the sessions of a former feed leader cannot be ended")
             }

@@ -6,6 +6,7 @@
 //! | `follow` | connects, and reconnects after errors |
 //! | `prepare` | creates the publication and the slot |
 //! | `continuity` | decides whether the slot has missed changes, and replaces it |
+//! | `temporary` | a slot that ends with its session, and its way to the next feed leader |
 //! | `pump`, `progress` | sends changes to the nodes, and reports confirmed positions to Postgres |
 //! | `checks` | checks the server and the tables while the stream runs |
 //! | `barrier`, `marks` | find the place of a moment in the log |
@@ -30,6 +31,7 @@ mod pump;
 pub(crate) mod server;
 mod session;
 pub(crate) mod slot;
+pub(crate) mod temporary;
 mod transaction;
 pub(crate) mod trial;
 

@@ -34,7 +34,8 @@ pub(super) async fn hand_over(node: &Node, grace: Duration) {
         let owns_slots = (0..SLOT_COUNT).any(|slot| node.topology.load().is_here(slot));
         if !owns_slots && !state.depends_on(number) && !member.membership.has_vote_to_hand_on() {
             info!("other nodes own this node's slots now");
-            return tokio::time::sleep(TOPOLOGY_DELAY).await;
+            tokio::join!(tokio::time::sleep(TOPOLOGY_DELAY), node.cache.freshness.temporary_slots.handed_over());
+            return;
         }
         if began.elapsed() >= LEAST_TIME {
             if began.elapsed() >= grace || !member.has_lease() || !is_leaving(&state, number) {

@@ -80,6 +80,9 @@ impl Follower {
             let mut config = forebay_feed::FeedConfig::of(origin, self.term, self.checkpoint());
             config.sends_marks = true;
             config.aside = Arc::clone(&cache.migrations.tables);
+            if feed == Feed::Wal {
+                config.temporary_slots = cache.freshness.temporary_slots.clone();
+            }
             config.max_bytes = budget::QUEUE.up_to(config.max_bytes);
             match forebay_feed::follow(origin, feed, config) {
                 Ok(followed) => {

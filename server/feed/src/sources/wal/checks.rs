@@ -29,14 +29,14 @@ const IDLE_CHECK: Duration = Duration::from_secs(600);
 /// After this many checks at which the server withholds its log, the feed counts as failed.
 const WITHHELD_CHECKS: u32 = 5;
 
-/// The least WAL by which [`Follower::advance_slot`] advances, because it pauses the feed: one segment.
+/// The least WAL by which [`Follower::renew_stream`] advances, because it pauses the feed: one segment.
 const ADVANCE_BY: u64 = 16 << 20;
 
 /// After this time, the slot advances even by less than [`ADVANCE_BY`], so that Postgres can
 /// vacuum its catalog.
 const ADVANCE_EVERY: Duration = Duration::from_secs(60);
 
-/// The stream runs this many times as long as the last [`Follower::advance_slot`] has paused it.
+/// The stream runs this many times as long as the last [`Follower::renew_stream`] has paused it.
 const RUN_PER_PAUSE: u32 = 50;
 
 /// The bytes of a page of the log.
@@ -52,7 +52,7 @@ pub(super) struct Checks {
     has_writers: bool,
     /// The number of checks in a row at which the server had log that it did not send.
     withheld: u32,
-    /// The end of the last [`Follower::advance_slot`], and its duration.
+    /// The end of the last [`Follower::renew_stream`], and its duration.
     advanced: (Instant, Duration),
 }
 
@@ -178,16 +178,31 @@ impl Follower {
 
     /// Confirms positions by a query, if the stream must not confirm them. Postgres allows this only
     /// while no connection reads from the slot. So the stream ends between two transactions, and
-    /// starts again at the same position.
-    pub(super) async fn advance_slot(&mut self, stream: &mut Stream) -> Result<(), End> {
-        let Some(reported) = self.reported.filter(|reported| self.is_advance_due(stream, *reported)) else {
+    /// starts again at the same position. It also does so to change the kind of its slot.
+    pub(super) async fn renew_stream(&mut self, stream: &mut Stream) -> Result<(), End> {
+        let advance_to = self.reported.filter(|reported| self.is_advance_due(stream, *reported));
+        let was_temporary = self.is_temporary;
+        let is_temporary = self.needs_temporary_slot(stream.checks.watched.is_log_unlimited);
+        if advance_to.is_none() && is_temporary == was_temporary || stream.transactions.is_open() {
             return Ok(());
-        };
+        }
         let began = Instant::now();
-        self.context.ask(stream.session.close()).await?;
-        self.take_over(&mut stream.control).await?;
-        Slot::advance(&mut stream.control, &self.checkpoint.slot, reported).await?;
-        stream.session = self.start_stream(&mut stream.control, stream.progress.read()).await?;
+        self.is_temporary = is_temporary;
+        // A session cannot start a second stream, so a temporary slot moves to the next one as a copy.
+        stream.session = if is_temporary || was_temporary {
+            let (session, copy) = self.copy_slot(&mut stream.control).await?;
+            self.context.ask(stream.session.close()).await?;
+            self.switch_to(&mut stream.control, copy).await?;
+            session
+        } else {
+            self.context.ask(stream.session.close()).await?;
+            self.take_slot(&mut stream.control).await?
+        };
+        stream.held = is_temporary.then(|| self.context.config.temporary_slots.hold());
+        if let Some(position) = advance_to {
+            self.context.ask(Slot::advance(&mut stream.session, &self.checkpoint.slot, position)).await?;
+        }
+        self.start_stream(&mut stream.session, stream.progress.read()).await?;
         stream.checks.watched = self.check_server(&mut stream.control).await?;
         stream.checks.advanced = (Instant::now(), began.elapsed());
         Ok(())
@@ -198,6 +213,6 @@ impl Follower {
         let (step, limit) = (reported.at().saturating_sub(watched.confirmed.at()), self.context.config.max_retained);
         let is_worth = step >= ADVANCE_BY || (step > 0 && at.elapsed() >= ADVANCE_EVERY);
         let is_due = step > limit / 4 || (is_worth && at.elapsed() >= *pause * RUN_PER_PAUSE);
-        is_due && !stream.transactions.is_open() && self.must_not_confirm(stream)
+        is_due && self.must_not_confirm(stream)
     }
 }

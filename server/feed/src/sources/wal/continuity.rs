@@ -12,6 +12,7 @@ use sqlx::postgres::PgConnection;
 
 use super::follow::Follower;
 use super::server::Watched;
+use super::session::ReplicationSession;
 use super::slot::Slot;
 use crate::catalog::tables::CatalogSnapshot;
 use crate::change::FeedPosition;
@@ -45,11 +46,12 @@ pub(super) struct Known {
 
 impl Follower {
     /// Keeps the slot if it has missed no change, and otherwise creates another one. Notes the
-    /// reason of the gap in `missed`, if there is one.
+    /// reason of the gap in `missed`, if there is one. `session` is the one of a temporary slot.
     pub(super) async fn choose_slot(
         &mut self,
         control: &mut PgConnection,
         catalog: &CatalogSnapshot,
+        session: &mut Option<ReplicationSession>,
     ) -> Result<(), End> {
         self.compare_history(control).await?;
         let found = match self.checkpoint.slot.as_str() {
@@ -66,7 +68,11 @@ impl Follower {
         };
         if let Some(missed) = useless {
             self.missed.get_or_insert(missed);
-            return self.replace_slot(control).await;
+            if let Some(mut useless) = session.take() {
+                self.context.ask(useless.close()).await?;
+            }
+            *session = self.replace_slot(control).await?;
+            return Ok(());
         }
         if !self.checkpoint.lacks(&catalog.covered).is_empty() {
             self.missed.get_or_insert_with(|| FURTHER_TABLES.into());
@@ -130,16 +136,19 @@ impl Follower {
         last_branching(&history, former)
     }
 
-    async fn replace_slot(&mut self, control: &mut PgConnection) -> Result<(), End> {
+    async fn replace_slot(&mut self, control: &mut PgConnection) -> Result<Option<ReplicationSession>, End> {
         self.begin_anew();
-        let name = &self.context.config.name;
-        let slot = format!("{name}_{:08x}", rand::random::<u32>());
+        let (name, slot) = (&self.context.config.name, self.new_slot_name());
         let former = Some(std::mem::take(&mut self.checkpoint.slot)).filter(|former| !former.is_empty());
         Slot::drop_all(control, name, "").await?;
-        tracing::info!(slot, former, "the change feed creates a replication slot");
-        self.create_slot(control, &slot).await?;
+        tracing::info!(slot, former, temporary = self.is_temporary, "the change feed creates a replication slot");
+        let session = self.create_slot(control, &slot).await?;
         self.checkpoint.slot = slot;
-        Ok(())
+        Ok(session)
+    }
+
+    pub(super) fn new_slot_name(&self) -> String {
+        format!("{}_{:08x}", self.context.config.name, rand::random::<u32>())
     }
 
     /// Forgets all positions, because a gap for all groups follows. The gap is reported again when

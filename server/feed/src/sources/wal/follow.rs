@@ -16,9 +16,10 @@ use super::checks::Checks;
 use super::continuity::{ANOTHER_READER, Known, Missed};
 use super::progress::Progress;
 use super::pump::Stream;
-use super::server::{Watched, unlimited_log};
+use super::server::Watched;
 use super::session::ReplicationSession;
 use super::slot::{ListedSlot, Slot, terminate};
+use super::temporary::await_successor;
 use super::transaction::Transactions;
 use crate::catalog::tables::{CatalogSnapshot, Scope};
 use crate::change::{Checkpoint, FeedPosition, Gap};
@@ -26,7 +27,7 @@ use crate::objects::footprint;
 use crate::objects::usage::Usage;
 use crate::runtime::address::Address;
 use crate::runtime::attempts::{Source, follow_until_closed};
-use crate::runtime::context::{End, FURTHER_TABLES, FeedContext, connection_prefix, is_wanted};
+use crate::runtime::context::{End, FURTHER_TABLES, FeedContext, Spared, connection_prefix, is_wanted};
 use crate::runtime::open_transactions::OpenTransactions;
 use crate::runtime::server_state;
 
@@ -50,6 +51,8 @@ pub(super) struct Follower {
     /// in time.
     pub(super) era: u32,
     pub(super) has_streamed: bool,
+    /// True if the slot of the present attempt ends with its session.
+    pub(super) is_temporary: bool,
     pub(super) known: Known,
     /// The reason why the slot must be replaced.
     pub(super) discarded: Option<Missed>,
@@ -75,6 +78,7 @@ pub(super) async fn run(address: Address, context: FeedContext) {
         reported: None,
         era: 0,
         has_streamed: false,
+        is_temporary: false,
         known: Known::default(),
         discarded: None,
         missed: None,
@@ -105,26 +109,35 @@ impl Source for Follower {
         self.limit_log(&mut control).await?;
         self.drop_unwanted_slot(&mut control).await?;
         Usage::of(&self.context.config.name, Feed::Wal).begin(&mut control).await?;
+        let mut session = self.adopt_slot(&mut control).await?;
+        self.context.end_earlier_terms(&mut control, Spared::None).await?;
         let groups = Arc::clone(&self.context.groups.borrow_and_update());
         let catalog = self.prepare(&mut control, &groups, Scope::AllGroups).await?;
-        self.choose_slot(&mut control, &catalog).await?;
+        self.choose_slot(&mut control, &catalog, &mut session).await?;
         let watched = self.check_server(&mut control).await?;
-        if let Some(advice) = unlimited_log(&mut control).await?.filter(|_| self.era == 0 && !self.has_streamed) {
-            tracing::warn!("{}", advice.as_log_line());
-        }
         let snapshot = server_state::ask(&mut control).await?.snapshot;
         let mut transactions = Transactions::new(Arc::clone(&self.context.health), snapshot.xmax());
         if let Some(missed) = self.missed.clone() {
             self.report_missed(&mut control, &catalog, missed).await?;
             self.missed = None;
         }
-        let session = self.start_stream(&mut control, FeedPosition::default()).await?;
+        let mut session = match session {
+            Some(session) => session,
+            None => self.take_slot(&mut control).await?,
+        };
+        self.start_stream(&mut session, FeedPosition::default()).await?;
         let confirmed = self.start_position(&mut control).await?;
         let checks = Checks::new(&catalog, watched, &self.context);
         transactions.map(catalog.mapping, catalog.facts);
         (self.has_streamed, self.known.shut_down_at) = (true, None);
         self.context.follows();
-        self.pump(Stream::new(control, session, transactions, Progress::from(confirmed), checks)).await
+        let mut stream = Stream::new(control, session, transactions, Progress::from(confirmed), checks);
+        stream.held = self.is_temporary.then(|| self.context.config.temporary_slots.hold());
+        let Err(end) = self.pump(&mut stream).await;
+        if let (End::Closed, (session, Some(held))) = (&end, stream.into_session()) {
+            await_successor(session, held).await;
+        }
+        Err(end)
     }
 
     fn failed(&mut self, error: &SessionError) {
@@ -221,33 +234,42 @@ impl Follower {
         self.context.ask(ReplicationSession::connect(&self.address, &name)).await
     }
 
-    /// Starts a stream at `from`, or at the slot's confirmed position if that is later.
-    pub(super) async fn start_stream(
-        &self,
-        control: &mut PgConnection,
-        from: FeedPosition,
-    ) -> Result<ReplicationSession, End> {
-        let mut session = self.open_session().await?;
+    /// Opens a replication connection, and ends the present reader of the lasting slot.
+    pub(super) async fn take_slot(&self, control: &mut PgConnection) -> Result<ReplicationSession, End> {
+        let session = self.open_session().await?;
         self.take_over(control).await?;
+        Ok(session)
+    }
+
+    /// Starts a stream at `from`, or at the slot's confirmed position if that is later.
+    pub(super) async fn start_stream(&self, session: &mut ReplicationSession, from: FeedPosition) -> Result<(), End> {
         let starting = session.start(
             &self.checkpoint.slot,
             self.checkpoint.publication.as_ref().unwrap_or(&self.context.config.name),
             from,
         );
-        self.context.ask(starting).await?;
-        Ok(session)
+        Ok(self.context.ask(starting).await?)
     }
 
     /// Takes the slot over from a feed leader of an earlier term, or from a former connection of
     /// this one. It runs right before the stream starts, so that the other connection does not come
     /// back first.
-    pub(super) async fn take_over(&self, control: &mut PgConnection) -> Result<(), End> {
+    async fn take_over(&self, control: &mut PgConnection) -> Result<(), End> {
+        if self.end_reader(control).await? { Ok(()) } else { Err(slot_dropped()) }
+    }
+
+    /// Waits until no connection uses the slot. Returns false if the slot is gone.
+    pub(super) async fn end_reader(&self, control: &mut PgConnection) -> Result<bool, End> {
         let deadline = Instant::now() + self.context.config.timeout;
         loop {
             let slot = Slot::look_up(control, &self.checkpoint.slot).await?;
-            let slot = slot.ok_or_else(slot_dropped)?;
-            let Some((pid, used_by)) = slot.active else {
-                return Ok(());
+            let (pid, used_by) = match slot {
+                // A temporary slot has no name of a reader while its session ends.
+                Some(Slot { is_temporary: true, active: Some((pid, used_by)), .. }) if used_by.is_empty() => {
+                    (pid, self.context.connection_name())
+                }
+                Some(Slot { active: Some(reader), .. }) => reader,
+                slot => return Ok(slot.is_some()),
             };
             self.displace(control, pid, &used_by).await?;
             if Instant::now() > deadline {

@@ -9,6 +9,7 @@ use sqlx::postgres::PgConnection;
 use super::follow::Follower;
 use super::publication::{Publication, Refusal};
 use super::server::server_diagnostic;
+use super::session::ReplicationSession;
 use super::slot::{Slot, terminate};
 use crate::catalog::learned;
 use crate::catalog::tables::{CatalogSnapshot, Scope};
@@ -167,12 +168,33 @@ impl Follower {
 
     /// Postgres creates a slot when the transactions that are open have ended, twice. Starting again would
     /// only find new ones, so the creation has its own connection and no time limit.
-    pub(super) async fn create_slot(&mut self, control: &mut PgConnection, slot: &str) -> Result<(), End> {
+    /// Returns the session of a temporary slot.
+    pub(super) async fn create_slot(
+        &mut self,
+        control: &mut PgConnection,
+        slot: &str,
+    ) -> Result<Option<ReplicationSession>, End> {
+        if self.is_temporary {
+            let mut session = self.open_session().await?;
+            let pid = self.context.ask(session.query_number(WAIT_FOR_EVER)).await?;
+            self.await_creation(control, pid, Slot::create_temporary(&mut session, slot)).await?;
+            return Ok(Some(session));
+        }
         let mut creator = self.context.connect(&self.address).await?;
         // No node removes the publication while this session can still create a slot.
         Usage::of(&self.context.config.name, Feed::Wal).begin(&mut creator).await?;
         let pid: i32 = sqlx::query_scalar(WAIT_FOR_EVER).fetch_one(&mut creator).await.map_err(session_error)?;
-        let mut creating = std::pin::pin!(Slot::create(&mut creator, slot));
+        self.await_creation(control, pid, Slot::create(&mut creator, slot)).await.map(|()| None)
+    }
+
+    /// `pid` is the session that creates the slot.
+    async fn await_creation(
+        &mut self,
+        control: &mut PgConnection,
+        pid: i32,
+        creating: impl Future<Output = Result<(), SessionError>>,
+    ) -> Result<(), End> {
+        let mut creating = std::pin::pin!(creating);
         loop {
             if let Ok(created) =
                 tokio::time::timeout(self.context.config.check_interval * CHECKS_PER_LOOK, &mut creating).await

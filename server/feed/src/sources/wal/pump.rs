@@ -16,6 +16,7 @@ use super::marks::Marks;
 use super::progress::Progress;
 use super::session::{Received, ReplicationSession};
 use super::slot::Slot;
+use super::temporary::HeldSlot;
 use super::transaction::{Output, Transactions};
 use crate::change::{FeedChange, FeedEvent, FeedPosition, Gap};
 use crate::runtime::context::{End, QueueSlot};
@@ -38,6 +39,8 @@ pub(super) struct Stream {
     pub(super) control: PgConnection,
     /// The connection on which the changes arrive.
     pub(super) session: ReplicationSession,
+    /// Set if the slot is temporary.
+    pub(super) held: Option<HeldSlot>,
     pub(super) transactions: Transactions,
     pub(super) progress: Progress,
     pub(super) checks: Checks,
@@ -69,6 +72,7 @@ impl Stream {
         Stream {
             control,
             session,
+            held: None,
             transactions,
             progress,
             checks,
@@ -83,6 +87,11 @@ impl Stream {
         }
     }
 
+    /// Closes the connection for queries.
+    pub(super) fn into_session(self) -> (ReplicationSession, Option<HeldSlot>) {
+        (self.session, self.held)
+    }
+
     /// True while the feed reads nothing, because the queue of events is full.
     pub(super) fn has_pending(&self) -> bool {
         self.pending.is_some()
@@ -95,56 +104,58 @@ impl Stream {
 
 impl Follower {
     /// Reads the stream and sends the changes.
-    pub(super) async fn pump(&mut self, mut stream: Stream) -> Result<Infallible, End> {
+    pub(super) async fn pump(&mut self, stream: &mut Stream) -> Result<Infallible, End> {
         let mut watching = ticks(self.context.config.check_interval);
         let mut reporting = ticks(REPORT_EVERY.min(self.context.config.timeout / 3));
         let (queue, verifier) = (self.context.queue.clone(), Arc::clone(&self.context.verifier));
         let mut moved = std::pin::pin!(verifier.moved());
+        let mut closed = std::pin::pin!(self.context.closing.clone().cancelled_owned());
         loop {
-            let weight = self.weight_of_next(&stream);
+            let weight = self.weight_of_next(stream);
             let may_confirm = Instant::now() >= stream.next_confirmation;
             tokio::select! {
                 // The rare events are first, so that a busy stream does not delay them.
                 biased;
-                _ = &mut moved => return Err(self.leave(&mut stream).await),
+                () = &mut closed => return Err(End::Closed),
+                _ = &mut moved => return Err(self.leave(stream).await),
                 () = tokio::time::sleep_until(stream.next_confirmation.into()), if !may_confirm => {}
                 changed = self.context.confirmed.changed(), if may_confirm => {
                     changed.map_err(|_| End::Closed)?;
                     stream.next_confirmation = Instant::now() + self.context.config.check_interval / CONFIRMATIONS_PER_CHECK;
-                    self.report(&mut stream, false).await?;
+                    self.report(stream, false).await?;
                 }
                 _ = reporting.tick() => {
                     // A further reply could be taken for that to a later question.
                     let asks = stream.marks.asked.is_none();
                     stream.marks.asked.get_or_insert_with(Instant::now);
-                    self.report(&mut stream, asks).await?;
-                    self.check_liveness(&stream)?;
+                    self.report(stream, asks).await?;
+                    self.check_liveness(stream)?;
                 }
                 _ = watching.tick() => {
-                    self.watch(&mut stream).await?;
+                    self.watch(stream).await?;
                     // A check that takes longer than the interval must leave time for the stream.
                     watching.reset();
                 }
                 changed = self.context.groups.changed() => {
                     changed.map_err(|_| End::Closed)?;
-                    self.take_groups(&mut stream).await?;
+                    self.take_groups(stream).await?;
                 }
-                Ok(()) = self.context.aside_changes.changed() => self.take_groups(&mut stream).await?,
+                Ok(()) = self.context.aside_changes.changed() => self.take_groups(stream).await?,
                 room = queue.room_for(weight.unwrap_or_default()), if weight.is_some() => {
-                    self.send(room?, &mut stream);
+                    self.send(room?, stream);
                 }
                 number = self.context.barriers.next(), if stream.barrier.is_none() => {
-                    let begun = self.begin_barrier(&mut stream, number).await;
-                    self.after_queries(begun, &mut stream).await?;
+                    let begun = self.begin_barrier(stream, number).await;
+                    self.after_queries(begun, stream).await?;
                 }
                 received = stream.session.receive(), if stream.pending.is_none() => {
-                    self.take(received?, &mut stream).await?;
+                    self.take(received?, stream).await?;
                     if stream.transactions.take_alteration() {
                         watching.reset_immediately();
                     }
                 }
             }
-            self.advance_slot(&mut stream).await?;
+            self.renew_stream(stream).await?;
         }
     }
 

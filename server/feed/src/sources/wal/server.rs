@@ -30,6 +30,8 @@ pub(super) struct Watched {
     /// True if the server sends changes to the feed only after some standbys have received them
     /// (`synchronized_standby_slots`).
     pub(super) waits_for_standbys: bool,
+    /// See [`is_log_unlimited`].
+    pub(super) is_log_unlimited: bool,
     /// The least time by which the server's clock is behind this node's.
     pub(super) clock_lag: Duration,
 }
@@ -40,7 +42,7 @@ impl Watched {
                        WHERE database = current_database() AND plugin <> 'pgoutput'), \
                    s.restart_lsn::text, s.confirmed_flush_lsn::text, \
                    current_setting('synchronous_standby_names'), current_setting('synchronized_standby_slots', true), \
-                   date_part('epoch', now()) \
+                   date_part('epoch', now()), current_setting('max_slot_wal_keep_size') = '-1' \
                    FROM pg_current_wal_lsn() here \
                    LEFT JOIN pg_catalog.pg_replication_slots s ON s.slot_name = $1 AND s.wal_status <> 'lost'";
         let asked = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
@@ -55,6 +57,7 @@ impl Watched {
             standby_names: text(4)?.unwrap_or_default().to_lowercase(),
             clock_lag: Duration::try_from_secs_f64(asked - row.try_get::<f64, _>(6).map_err(session_error)?)
                 .unwrap_or_default(),
+            is_log_unlimited: row.try_get(7).map_err(session_error)?,
             waits_for_standbys: text(5)?.is_some_and(|slots| !slots.is_empty()),
         })
     }
@@ -72,14 +75,10 @@ pub(crate) async fn version(connection: &mut PgConnection) -> Result<i32, Sessio
     row.and_then(|row| row.try_get(0)).map_err(session_error)
 }
 
-/// Advice for a server that keeps its log for an unread slot until the disk is full.
-pub(crate) async fn unlimited_log(connection: &mut PgConnection) -> Result<Option<Diagnostic>, SessionError> {
+/// True if the server keeps its log for an unread slot until the disk is full.
+pub(crate) async fn is_log_unlimited(connection: &mut PgConnection) -> Result<bool, SessionError> {
     let sql = "SELECT current_setting('max_slot_wal_keep_size', true) IS NOT DISTINCT FROM '-1'";
-    let is_unlimited: bool = sqlx::query_scalar(sql).fetch_one(connection).await.map_err(session_error)?;
-    let problem =
-        "max_slot_wal_keep_size is unlimited, so the feed's slot can fill the database's disk while no node runs";
-    let hint = "run: ALTER SYSTEM SET max_slot_wal_keep_size = '10GB'; SELECT pg_reload_conf();";
-    Ok(is_unlimited.then(|| Diagnostic::unplaced("feed", problem, hint)))
+    sqlx::query_scalar(sql).fetch_one(connection).await.map_err(session_error)
 }
 
 /// Returns a problem of the server that prevents every `wal` feed.

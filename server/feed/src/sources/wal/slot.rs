@@ -1,9 +1,10 @@
 //! Looks up, creates, advances and drops replication slots.
 
-use forebay_origin::internals::{SessionError, session_error};
+use forebay_origin::internals::{SessionError, literal, session_error};
 use sqlx::Row;
 use sqlx::postgres::{PgConnection, PgRow};
 
+use super::session::ReplicationSession;
 use crate::change::FeedPosition;
 
 /// The first version that can copy a slot to its standbys.
@@ -15,6 +16,8 @@ pub(crate) struct Slot {
     pub(super) confirmed: FeedPosition,
     /// The pid and the `application_name` of the connection that uses it.
     pub(super) active: Option<(i32, String)>,
+    /// True if it ends with the session that has created it.
+    pub(super) is_temporary: bool,
     /// The reason why the feed cannot use it.
     pub(super) unusable: Option<String>,
 }
@@ -48,7 +51,7 @@ impl Slot {
 
     /// Looks up the slot `name`.
     pub(super) async fn look_up(connection: &mut PgConnection, name: &str) -> Result<Option<Slot>, SessionError> {
-        let sql = "SELECT s.plugin::text, s.database::text = current_database()::text AS is_here, s.active_pid, \
+        let sql = "SELECT s.plugin::text, s.database::text = current_database()::text AS is_here, s.active_pid, s.temporary, \
                    coalesce(a.application_name, '') AS used_by, s.confirmed_flush_lsn::text AS confirmed, \
                    coalesce(s.wal_status, 'lost') = 'lost' AS is_lost \
                    FROM pg_catalog.pg_replication_slots s LEFT JOIN pg_catalog.pg_stat_activity a ON a.pid = s.active_pid \
@@ -70,6 +73,7 @@ impl Slot {
             Ok(Slot {
                 confirmed: confirmed.and_then(|text| text.parse().ok()).unwrap_or_default(),
                 active: active.map(|pid| (pid, used_by)),
+                is_temporary: row.try_get("temporary")?,
                 unusable,
             })
         })
@@ -88,21 +92,47 @@ impl Slot {
         sqlx::query(sql).bind(name).execute(connection).await.map(drop).map_err(session_error)
     }
 
+    /// As [`Self::create`], for a slot that ends with `session`.
+    pub(super) async fn create_temporary(session: &mut ReplicationSession, name: &str) -> Result<(), SessionError> {
+        let sql = format!("SELECT pg_catalog.pg_create_logical_replication_slot({}, 'pgoutput', true)", literal(name));
+        session.query(&sql).await.map(drop)
+    }
+
+    /// Copies a slot, even while it is read. A temporary copy ends with `session`.
+    pub(super) async fn copy(
+        connection: &mut PgConnection,
+        session: &mut ReplicationSession,
+        source: &str,
+        name: &str,
+        is_temporary: bool,
+    ) -> Result<(), SessionError> {
+        let arguments = format!("{}, {}, {is_temporary}", literal(source), literal(name));
+        session.query(&format!("SELECT pg_catalog.pg_copy_logical_replication_slot({arguments})")).await?;
+        if !is_temporary && super::server::version(connection).await? >= FIRST_WITH_FAILOVER {
+            session.query(&format!("ALTER_REPLICATION_SLOT \"{name}\" (FAILOVER true)")).await?;
+        }
+        Ok(())
+    }
+
     /// Confirms all changes before `position`, while no connection reads from the slot.
     pub(super) async fn advance(
-        connection: &mut PgConnection,
+        session: &mut ReplicationSession,
         name: &str,
         position: FeedPosition,
     ) -> Result<(), SessionError> {
-        let sql = "SELECT pg_catalog.pg_replication_slot_advance(slot_name, $2::text::pg_lsn) \
-                   FROM pg_catalog.pg_replication_slots WHERE slot_name = $1 AND confirmed_flush_lsn < $2::text::pg_lsn";
-        sqlx::query(sql)
-            .bind(name)
-            .bind(position.to_string())
-            .execute(connection)
-            .await
-            .map(drop)
-            .map_err(session_error)
+        let sql = format!(
+            "SELECT pg_catalog.pg_replication_slot_advance(slot_name, '{position}') FROM pg_catalog.pg_replication_slots \
+             WHERE slot_name = {} AND confirmed_flush_lsn < '{position}'",
+            literal(name)
+        );
+        session.query(&sql).await.map(drop)
+    }
+
+    /// Ends the sessions that have a temporary slot of this feed.
+    pub(crate) async fn end_temporary(connection: &mut PgConnection, prefix: &str) -> Result<(), SessionError> {
+        let sql = "SELECT pg_catalog.pg_terminate_backend(active_pid) FROM pg_catalog.pg_replication_slots \
+                   WHERE slot_name ~ ('^' || $1 || '_[0-9a-f]{8}$') AND temporary AND database = current_database()";
+        sqlx::query(sql).bind(prefix).execute(connection).await.map(drop).map_err(session_error)
     }
 
     /// Drops the slot `name` if it exists, in whichever database of the server.
