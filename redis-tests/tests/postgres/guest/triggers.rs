@@ -156,3 +156,18 @@ fn a_schema_can_be_dropped_and_a_clean_stop_leaves_nothing() {
     assert!(guest.node.process().ends());
     assert_eq!(guest.database.sql("SELECT count(*) FROM pg_namespace WHERE nspname ~ 'forebay'"), "0");
 }
+
+#[test]
+fn a_read_only_subscriber_goes_on_replicating_and_its_entries_are_invalidated() {
+    let blue = Database::start(&format!("{USERS} CREATE PUBLICATION to_green FOR TABLE users"));
+    let mut green = Guest::start(USERS, &names("users", "notify"), &[]);
+    let source = format!("CONNECTION '{}' PUBLICATION to_green", blue.url());
+    green.database.sql(&format!("CREATE SUBSCRIPTION from_blue {source} WITH (copy_data = false)"));
+    green.database.make_read_only();
+    for name in ["Eva", "Ida"] {
+        green.client.await_reply("TTL users:1", &Reply::Integer(-1));
+        blue.sql(&format!("UPDATE users SET name = '{name}' WHERE id = 1"));
+        green.database.await_sql("SELECT name FROM users WHERE id = 1", name);
+        green.client.await_reply("GET users:1", &Reply::bulk(name));
+    }
+}

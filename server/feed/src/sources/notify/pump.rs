@@ -15,7 +15,7 @@ use sqlx::postgres::{PgConnection, PgListener, PgNotification};
 use super::listen::Listener;
 use super::probe::probe;
 use super::reader::Reader;
-use super::triggers::Sources;
+use super::triggers::{Sources, UNRECORDED};
 use crate::catalog::tables::{CatalogSnapshot, Scope};
 use crate::catalog::watch::CatalogWatch;
 use crate::change::FeedEvent;
@@ -33,7 +33,7 @@ const CROWDED: &str = "Postgres' queue of notifications fills up, because a list
 /// SQLSTATE "read-only SQL transaction".
 const READ_ONLY: &str = "25006";
 
-const MISSED: &str = "the change table was full, locked or emptied, or was not read in time";
+const MISSED: &str = "the change table was full, locked, read-only or emptied, or was not read in time";
 
 /// The state of one connection.
 pub(super) struct Listening {
@@ -160,6 +160,7 @@ impl Listener {
             }
             self.announce(caught, None).await?;
         } else if let Some(reader) = &mut listening.reader {
+            reader.has_missed |= payload == UNRECORDED;
             reader.wake();
         }
         Ok(())

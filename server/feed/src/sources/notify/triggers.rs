@@ -21,7 +21,7 @@ pub(super) use install::{Completed, Sources, complete};
 pub(crate) use plan::TriggerPlan;
 pub(crate) use present::Present;
 pub(crate) use removal::drop_all;
-pub(super) use snippets::CROWDED;
+pub(super) use snippets::{CROWDED, UNRECORDED};
 
 use crc::{CRC_32_ISCSI, Crc};
 use forebay_origin::TableName;

@@ -3,12 +3,17 @@
 //! Its INSERT comes after the block that catches errors. Within the block, each statement would take a
 //! transaction id, and more than 64 of these slow down every snapshot of the server. The block locks the
 //! table instead, which shows that the table exists and may be written.
+//!
+//! A logical subscription also changes rows in a read-only transaction, where the INSERT would fail
+//! and stop the replication. The function then sends [`UNRECORDED`] instead.
 
 use forebay_origin::TableName;
 use forebay_origin::internals::literal;
 use serde_json::json;
 
-use super::snippets::{CROWDED, HAS_NO_LOOK_ALIKE, LARGEST_ROW, MARK, differ, is_same, notify, skip, types_of, values};
+use super::snippets::{
+    CROWDED, HAS_NO_LOOK_ALIKE, LARGEST_ROW, MARK, UNRECORDED, differ, is_same, notify, skip, types_of, values,
+};
 use crate::catalog::tables::Table;
 use crate::objects::usage::bell;
 use crate::sources::notify::change_table::ChangeTable;
@@ -42,6 +47,11 @@ pub(super) fn body(feed: &str, hash: u32, name: &TableName, table: &Table, chang
     } else {
         gather(&pairs(&row(Some("o"), Some("n")), table))
     };
+    let may_notify = format!(
+        "current_setting('max_prepared_transactions') = '0'
+            AND has_function_privilege('pg_notify(text, text)'::regprocedure, 'EXECUTE')
+            AND pg_notification_queue_usage() < {CROWDED}"
+    );
     format!(
         "
 DECLARE
@@ -55,6 +65,10 @@ DECLARE
 BEGIN
     about := {about};
     BEGIN
+        IF current_setting('transaction_read_only') = 'on' THEN
+            IF {may_notify} THEN {notify}'{UNRECORDED}'); END IF;
+            RETURN NULL;
+        END IF;
         LOCK TABLE ONLY {changes} IN ROW EXCLUSIVE MODE NOWAIT;
         may_append := {room} > 0
             AND has_function_privilege('pg_current_xact_id()'::regprocedure, 'EXECUTE');
@@ -77,9 +91,7 @@ BEGIN
             {deleted};
         END IF;
         IF counted = 0 THEN RETURN NULL; END IF;
-        may_notify := pg_try_advisory_xact_lock({bell}) AND current_setting('max_prepared_transactions') = '0'
-            AND has_function_privilege('pg_notify(text, text)'::regprocedure, 'EXECUTE')
-            AND pg_notification_queue_usage() < {CROWDED};
+        may_notify := pg_try_advisory_xact_lock({bell}) AND {may_notify};
     EXCEPTION WHEN OTHERS THEN
         -- The application's write goes on. Without its rows, a change stands for any row.
     END;

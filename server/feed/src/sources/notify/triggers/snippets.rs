@@ -13,6 +13,9 @@ pub(super) const LARGEST_ROW: usize = 7900;
 /// default, is for transactions that have already begun to send.
 pub(in crate::sources::notify) const CROWDED: f64 = 0.5;
 
+/// The payload of the notification about a change that no row of the change table describes.
+pub(in crate::sources::notify) const UNRECORDED: &str = "unrecorded";
+
 /// A comment in each function. The feed finds its functions by it.
 pub(super) const MARK: &str = "-- Made by Forebay, which also replaces and drops it.";
 
