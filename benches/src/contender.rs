@@ -263,12 +263,14 @@ name = "user"
 key = "user:{id}"
 load = "SELECT 'user ' || $1 AS name"
 as = "hash"
+invalidated_by = []
 
 [[group]]
 name = "product"
 key = "product:{id}"
 load = "SELECT 'product ' || $1 AS name"
 as = "json"
+invalidated_by = []
 ttl = "10m"
 
 [[group]]
@@ -276,5 +278,6 @@ name = "key"
 key = "key:{id}"
 load = "SELECT 'value of ' || $1"
 as = "string"
+invalidated_by = []
 ttl = "10m"
 "#;

@@ -30,18 +30,21 @@ name = "document"
 key = "document:{id}"
 load = "SELECT id, name FROM rows WHERE id = $1"
 as = "json"
+invalidated_by = []
 
 [[group]]
 name = "record"
 key = "record:{id}"
 load = "SELECT id, name FROM rows WHERE id = $1"
 as = "hash"
+invalidated_by = []
 
 [[group]]
 name = "broken"
 key = "broken:{id}"
 load = "SELECT name FROM rows WHERE id > 0 AND $1 = $1"
 as = "string"
+invalidated_by = []
 "#;
 
 /// A node on free ports, with a small database.
@@ -203,7 +206,9 @@ async fn a_node_that_shows_a_version_of_the_groups_serves_no_older_definition() 
     client.set_nonblocking(false).expect("a blocking socket");
     for version in 1..=VERSIONS {
         let load = format!("SELECT '{version:02}' FROM rows WHERE id = $1");
-        let text = format!("[[group]]\nname = 'thing'\nkey = 'thing:{{id}}'\nload = \"{load}\"\nas = 'string'");
+        let text = format!(
+            "[[group]]\nname = 'thing'\nkey = 'thing:{{id}}'\nload = \"{load}\"\nas = 'string'\ninvalidated_by = []"
+        );
         let groups = ApplyGroups { text, file: "groups.toml".to_owned(), unchecked: true, ..ApplyGroups::default() };
         let service = Arc::clone(&service);
         let applied = tokio::spawn(async move { service.apply(groups).await });

@@ -44,6 +44,7 @@ name = "item"
 key = "item:{id}"
 load = "SELECT name FROM items WHERE id = $1"
 as = "string"
+invalidated_by = []
 "#;
 
 /// A kind of large request. Its size is a number of keys or requests, or of bytes.

@@ -20,6 +20,7 @@ GROUPS = """[[group]]
 name = "square"
 key = "square:{n}"
 as = "string"
+invalidated_by = []
 load = "SELECT $1 * $1"
 """
 

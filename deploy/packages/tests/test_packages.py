@@ -191,6 +191,7 @@ def test_purge_keeps_pending_writes(shell):
         as = "string"
         load = "SELECT name FROM users WHERE id = $1"
         save = "UPDATE users SET name = $2 WHERE id = $1"
+        invalidated_by = []
         write = "behind"\nEND"""
     shell(configure)
     start(shell)
