@@ -8,6 +8,7 @@ pub mod groups;
 pub mod migrations;
 pub mod origins;
 pub mod queries;
+pub(crate) mod timelines;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -56,7 +56,7 @@ pub use config::lines::{Lines, Span};
 pub use config::script::{script_of, without_repeated_fixes};
 pub use config::text_file::{TextFileError, read_password_file, read_text_file, secret_lines};
 pub use config::{OriginConfig, ReplicaIdentity};
-pub use connect::{ByteStream, Hop, URL_FILE, Upstream, UpstreamSocket};
+pub use connect::{ByteStream, Hop, Timelines, URL_FILE, Upstream, UpstreamSocket};
 pub use endpoint::ServerId;
 pub use group::diagnostics::conflicts_among;
 pub use group::dispatch::GroupMatch;

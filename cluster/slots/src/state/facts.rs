@@ -176,6 +176,7 @@ mod tests {
             Suspended,
             FollowedServer,
             FormerServer,
+            Timelines,
             FeedRequest,
             FeedReport,
             Tables,

@@ -22,6 +22,8 @@ pub enum Subject {
     FollowedServer,
     /// The one before it, which a restarted node must avoid, too.
     FormerServer,
+    /// The latest timeline of the database that a node has seen.
+    Timelines,
     /// The last `forebay feed pause` or `forebay feed resume`.
     FeedRequest,
     /// The feed leader's progress with that request.
@@ -94,6 +96,7 @@ impl Subject {
             Subject::Suspended => "suspended",
             Subject::FollowedServer => "followed server",
             Subject::FormerServer => "former server",
+            Subject::Timelines => "timelines",
             Subject::FeedRequest => "feed request",
             Subject::FeedReport => "feed report",
             Subject::Tables => "tables",

@@ -10,9 +10,11 @@ const SLOTS: &str = "SELECT temporary FROM pg_replication_slots";
 #[test]
 fn a_temporary_slot_is_handed_over_with_the_entries_and_ends_with_the_cluster() {
     let database = Database::start_with(&products::table(20), &[("max_slot_wal_keep_size", "-1")]);
-    let mut cluster = Cluster::start(ClusterOptions::default().in_front_of(&database.url(), &products::invalidated_group("")));
+    let mut cluster =
+        Cluster::start(ClusterOptions::default().in_front_of(&database.url(), &products::invalidated_group("")));
     cluster.await_feed("wal");
-    let leader = cluster.running().find(|node| node.info("forebay", "feed_wal").is_some()).expect("a feed leader").number();
+    let leader =
+        cluster.running().find(|node| node.info("forebay", "feed_wal").is_some()).expect("a feed leader").number();
     let mut client = cluster.nodes[cluster.others(leader)[0]].connect();
     let reads = || (1..=20).map(|id| format!("GET product:{id}"));
     client.await_reply("FOREBAY.SYNC", &Reply::ok());

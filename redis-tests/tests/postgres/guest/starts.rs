@@ -137,8 +137,10 @@ fn the_tables_of_an_extension_are_left_out() {
 
 #[test]
 fn a_slot_outlasts_its_node_only_while_the_database_limits_it() {
-    let mut guest = Guest::of(Database::start_with(USERS, &[("max_slot_wal_keep_size", "-1")]), "", &["--tables", "all"]);
-    let check = forebay_command().args(["check", "--tables", "all", "--origin", &guest.database.url()]).output().unwrap();
+    let mut guest =
+        Guest::of(Database::start_with(USERS, &[("max_slot_wal_keep_size", "-1")]), "", &["--tables", "all"]);
+    let check =
+        forebay_command().args(["check", "--tables", "all", "--origin", &guest.database.url()]).output().unwrap();
     assert!(check.status.success() && String::from_utf8_lossy(&check.stdout).contains("uses a temporary slot"));
     let (slots, gaps) = ("SELECT temporary FROM pg_replication_slots", guest.figure("feed_wal_gaps"));
     assert_eq!(guest.database.sql(slots), "t");
@@ -158,7 +160,8 @@ fn a_slot_outlasts_its_node_only_while_the_database_limits_it() {
 
 #[test]
 fn a_temporary_slot_advances_although_the_feed_may_not_confirm() {
-    let settings = [("max_slot_wal_keep_size", "-1"), ("synchronous_standby_names", "*"), ("synchronous_commit", "local")];
+    let settings =
+        [("max_slot_wal_keep_size", "-1"), ("synchronous_standby_names", "*"), ("synchronous_commit", "local")];
     let mut guest = Guest::of(Database::start_with(USERS, &settings), &names("users", "wal"), &[]);
     let (before, gaps) = (guest.database.sql("SELECT pg_current_wal_lsn()"), guest.figure("feed_wal_gaps"));
     guest.database.sql("SELECT pg_logical_emit_message(true, 'filler', repeat('x', 17 << 20))");

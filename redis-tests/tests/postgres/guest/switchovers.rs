@@ -1,12 +1,14 @@
 //! The primary's address moves to a promoted standby, and the former primary keeps running.
 
+use std::path::Path;
+
 use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::cluster::balancer::Balancer;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::forebay_command;
+use forebay_redis_tests::server::{Forebay, ForebayOptions, ForebayPorts, forebay_command};
 use forebay_test_postgres::PoolMode;
 
 use super::{FEEDS, Guest, Stall, TIMEOUT, USERS, group, names};
@@ -272,4 +274,39 @@ fn a_pooler_that_has_moved_without_the_feed_origin_is_no_proof() {
     guest.client.await_reply("TTL users:1", &Reply::Integer(-1));
     new.sql("UPDATE users SET name = 'Ann'");
     assert_follows(&mut guest, &new, "both have moved");
+}
+
+#[test]
+fn a_restarted_node_refuses_a_former_primary_among_its_hosts() {
+    let mut former = Database::start(USERS);
+    let mut new = former.standby();
+    let url = format!("postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres", former.port(), new.port());
+    let writes = "write = 'through'\nsave = 'UPDATE users SET name = $2 WHERE id = $1'";
+    let groups = group("users", "SELECT name FROM users WHERE id = $1", writes);
+    let start = |url: &str, directory: &Path| {
+        let options = ForebayOptions { alone: true, ..ForebayOptions::in_front_of(url, &groups) };
+        let command = |_: &Path| {
+            let ports = ForebayPorts::free();
+            (options.command(forebay_command(), directory, ports), ports)
+        };
+        Forebay::launch_by(command).unwrap_or_else(|error| panic!("{error}"))
+    };
+    let [directory, empty] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let node = start(&url, directory.path());
+    former.stop();
+    new.sql("SELECT pg_promote()");
+    node.connect().await_reply("SET users:1 Eva", &Reply::ok());
+    let saved = || std::fs::read_to_string(directory.path().join("data/timelines")).unwrap_or_default();
+    assert!(eventually(TIMEOUT, || saved().ends_with(" 2\n")));
+    drop(node);
+
+    former.start_again();
+    start(&url, empty.path()).connect().await_reply("GET users:1", &Reply::bulk("Eva"));
+    new.stop();
+    let node = start(&url, directory.path());
+    for refused in ["GET users:1", "SET users:1 lost"] {
+        assert!(node.connect().command(refused).is_error("ORIGINDOWN"), "{refused}");
+    }
+    drop(node);
+    start(&former.url(), directory.path()).connect().await_reply("GET users:1", &Reply::bulk("Ann"));
 }

@@ -388,7 +388,11 @@ impl FeedContext {
 
     /// The session of a feed leader that hangs can hold a snapshot, which stops VACUUM in the whole
     /// database. With alternating users, that leader may have logged in as a member of this role.
-    pub(crate) async fn end_earlier_terms(&self, control: &mut PgConnection, spared: Spared) -> Result<(), SessionError> {
+    pub(crate) async fn end_earlier_terms(
+        &self,
+        control: &mut PgConnection,
+        spared: Spared,
+    ) -> Result<(), SessionError> {
         let sql = "SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
                    WHERE datname = current_database() AND (usename IN (session_user, current_user) OR usesysid IN ( \
                    SELECT member FROM pg_catalog.pg_auth_members WHERE pg_catalog.pg_get_userbyid(roleid) = current_user)) \

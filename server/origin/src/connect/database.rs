@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 
@@ -13,6 +13,7 @@ use super::first_query::LastProbe;
 use super::login::{Login, LoginError, Server};
 use super::parameters::{Host, Parameters, SessionAttrs};
 use super::settings::ResultSettings;
+use super::timelines;
 use crate::config::diagnostic::Diagnostic;
 use crate::session::SessionError;
 
@@ -84,6 +85,22 @@ impl Database {
         &self.parameters.user
     }
 
+    /// True if its hosts are checked for a [former primary](timelines).
+    pub(crate) fn has_several_hosts(&self) -> bool {
+        self.parameters.hosts.len() > 1
+    }
+
+    /// Logs in at all hosts, because a former primary can come before the present one in the URL.
+    pub(crate) async fn find_latest_timeline(&self, timeout: Duration) {
+        let purpose = Purpose::feed("forebay probe", timeout);
+        let hosts = self.parameters.hosts.iter().zip(&self.silent);
+        for login in
+            join_all(hosts.map(|(host, flag)| self.log_in_at(host, flag, &purpose))).await.into_iter().flatten()
+        {
+            login.close().await;
+        }
+    }
+
     /// The settings of the last login that has reached a standby.
     pub(crate) fn settings_at_standby(&self) -> Option<Arc<ResultSettings>> {
         self.settings_at_standby.lock().clone()
@@ -146,13 +163,33 @@ impl Database {
         let limit = self.parameters.connect_timeout.unwrap_or(purpose.timeout);
         let mut silence = Silence { flag, is_silent: true };
         let last_probe = purpose.is_probe.then_some(&self.last_probe);
-        let result = tokio::time::timeout(limit, Login::at(host, &self.parameters, purpose, last_probe)).await;
+        let result = tokio::time::timeout(limit, self.log_in_checked(host, purpose, last_probe)).await;
         silence.is_silent = result.is_err();
         if let Ok(Ok(Login { reached: None, result_settings, .. })) = &result {
             *self.settings_at_standby.lock() = Some(Arc::clone(result_settings));
         }
         let late = || SessionError::Unreachable(format!("no answer within {limit:?}"));
         result.unwrap_or_else(|_| Err(LoginError { error: late(), has_answered: false }))
+    }
+
+    /// Refuses a former primary.
+    async fn log_in_checked(
+        &self,
+        host: &Host,
+        purpose: &Purpose<'_>,
+        last_probe: Option<&LastProbe>,
+    ) -> Result<Login, LoginError> {
+        let mut login = Login::at(host, &self.parameters, purpose, last_probe).await?;
+        if self.has_several_hosts() {
+            let refused = |error| LoginError { error, has_answered: true };
+            let row = if login.server.is_standby {
+                Vec::new()
+            } else {
+                login.try_query(timelines::QUERY).await.map_err(refused)?
+            };
+            timelines::admit(host, &row).map_err(|reason| refused(SessionError::Unreachable(reason)))?;
+        }
+        Ok(login)
     }
 }
 

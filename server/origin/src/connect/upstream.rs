@@ -10,6 +10,7 @@ use tokio::net::{TcpStream, UnixStream};
 
 use super::encryption::Tls;
 use super::parameters::{Host, Parameters};
+use super::timelines::is_former_primary;
 use super::tls::TlsFiles;
 use super::wire::{ByteStream, DialError, negotiate};
 use crate::session::SessionError;
@@ -77,6 +78,9 @@ impl Upstream {
     /// The host, and the reason why it cannot be reached.
     pub async fn dial(&self, host: usize, client: Hop) -> Result<UpstreamSocket, String> {
         let host = &self.parameters.hosts[host];
+        if is_former_primary(host) {
+            return Err(format!("{host}: the server is a former primary"));
+        }
         let limit = self.parameters.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
         let late = |_| Err(DialError::Socket(SessionError::Unreachable(format!("no answer within {limit:?}"))));
         let dialled = tokio::time::timeout(limit, self.dial_host(host, client)).await.unwrap_or_else(late);

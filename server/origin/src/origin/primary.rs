@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::Origin;
 use crate::config::OriginConfig;
-use crate::connect::without_password;
+use crate::connect::{Database, without_password};
 use crate::endpoint::{Endpoint, ProbeOutcome, ServerId};
 use crate::session::Connector;
 
@@ -51,6 +51,25 @@ impl Origin {
 
     pub(super) fn endpoints_of_loads(&self) -> impl Iterator<Item = &Arc<Endpoint>> {
         [self.endpoint_of_loads()].into_iter().chain(self.endpoint_of_queries())
+    }
+}
+
+impl OriginConfig {
+    /// True if logins compare the [timelines](crate::Timelines) of several hosts.
+    pub fn compares_timelines(&self) -> bool {
+        self.with_several_hosts().next().is_some()
+    }
+
+    /// Learns the timelines of all hosts that answer. Call it before the first load.
+    pub async fn find_latest_timeline(&self) {
+        if let Some(database) = self.with_several_hosts().next() {
+            Box::pin(database.find_latest_timeline(self.load_timeout / 2)).await;
+        }
+    }
+
+    fn with_several_hosts(&self) -> impl Iterator<Item = Database> {
+        let urls = [&self.url, self.feed_url(), self.queries_url()];
+        urls.into_iter().flat_map(Database::parse).filter(Database::has_several_hosts)
     }
 }
 

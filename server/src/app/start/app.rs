@@ -34,7 +34,7 @@ use crate::base::telemetry::Telemetry;
 use crate::base::telemetry::logins::Logins;
 use crate::base::{budget, stall};
 use crate::cache::groups::Agreement;
-use crate::cache::{Cache, feed, groups};
+use crate::cache::{Cache, feed, groups, timelines};
 use crate::command::session::EntryPort;
 use crate::command::table::Table;
 use crate::core::Core;
@@ -152,6 +152,10 @@ impl App {
             let mut app =
                 App::open(node, listeners, config.listeners.bind.main(), ports, tls.clone(), joining, background)
                     .await?;
+            if config.origin.is_some() {
+                let state = (Arc::clone(&app.node().cache), config.identity.data_dir.clone());
+                app.tasks.keep("timelines", &state, |(cache, data_dir)| timelines::record(cache, data_dir));
+            }
             if let Some(listener) = postgres {
                 let engine = Arc::clone(&app.engine);
                 let counters = Arc::clone(engine.node().telemetry.postgres_port.get_or_init(Arc::default));
@@ -270,6 +274,7 @@ impl Ports {
 
 async fn start_origin(config: &Config) -> Result<Option<Arc<Origin>>, Vec<Diagnostic>> {
     let Some(origin) = &config.origin else { return Ok(None) };
+    timelines::restore(origin, config.identity.data_dir.as_deref()).await;
     let origin = Origin::start(origin.clone(), config.groups.clone()).await?;
     origin.set_maxmemory(memory_limit(config));
     Ok(Some(Arc::new(origin)))

@@ -6,6 +6,8 @@ use forebay_cluster::state::{ClusterState, Fact, StateChange, Subject};
 use forebay_origin::{FeedChoices, Origin, ServerId};
 use serde::{Deserialize, Serialize};
 
+use crate::cache::timelines;
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedRequest {
     /// Each command counts up, so that it gets a report of its own.
@@ -33,6 +35,7 @@ pub struct ServerChange {
 pub async fn apply(origin: &Origin, state: &ClusterState) {
     let choices = || FeedChoices::from_text(state.facts().get(Subject::FeedChoices).unwrap_or_default());
     origin.set_feed_choices((state.level() >= levels::CHOSEN_FEEDS).then(choices)).await;
+    timelines::follow(origin, state).await;
     origin.set_feeds_paused(FeedRequest::of(state).pauses).await;
 }
 

@@ -87,7 +87,10 @@ impl Follower {
     }
 
     /// Copies the checkpoint's slot in a new session. Returns the session and the name of the copy.
-    pub(super) async fn copy_slot(&self, control: &mut PgConnection) -> Result<(ReplicationSession, String), SessionError> {
+    pub(super) async fn copy_slot(
+        &self,
+        control: &mut PgConnection,
+    ) -> Result<(ReplicationSession, String), SessionError> {
         let (mut session, copy) = (self.open_session().await?, self.new_slot_name());
         self.context.ask(Slot::copy(control, &mut session, &self.checkpoint.slot, &copy, self.is_temporary)).await?;
         Ok((session, copy))
