@@ -230,7 +230,8 @@ async fn cluster(count: u8) -> Vec<Running> {
 
 async fn form(setups: Vec<NodeSetup>) -> Vec<Running> {
     let count = setups.len();
-    let seeds: Vec<String> = setups.iter().map(NodeSetup::address).collect();
+    // A single node with a seed would wait for a cluster to join.
+    let seeds: Vec<String> = setups.iter().filter(|_| count > 1).map(NodeSetup::address).collect();
     let mut nodes = Vec::new();
     for setup in setups {
         nodes.push(setup.start(&seeds, count).await);
