@@ -1,9 +1,9 @@
 //! A cluster with the settings of the last release's production checklist is upgraded under load.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::Arc;
 
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
@@ -28,7 +28,8 @@ const JOBS_OF_STEP: u64 = 500;
 #[test]
 #[ignore = "long: run it by make test-upgrade"]
 fn a_cluster_with_the_settings_of_the_checklist_loses_no_job() {
-    let database = Database::start("CREATE TABLE users (id int PRIMARY KEY, name text); INSERT INTO users VALUES (1, '')");
+    let database =
+        Database::start("CREATE TABLE users (id int PRIMARY KEY, name text); INSERT INTO users VALUES (1, '')");
     let settings = format!("{SETTINGS}cluster_secret = '{SECRET}'\n");
     let mut cluster = Cluster::prepare(ClusterOptions::with_defaults().in_front_of(&database.url(), &settings));
     for node in &mut cluster.nodes {
