@@ -65,7 +65,7 @@ impl Plan {
             copies,
             min_acks,
             is_together: rand::random(),
-            saves: rand::random_bool(0.25),
+            saves: rand::random(),
             appendfsync,
             compacts: rand::random(),
             tears_writes: rand::random(),
@@ -104,6 +104,7 @@ impl Plan {
     pub(crate) fn flags(&self) -> String {
         let Plan { nodes, copies, min_acks, replica_reads, .. } = self;
         let seeds = String::from_iter(NAMES[..*nodes].iter().map(|name| format!("--join {name}:8001 ")));
+        let min_acks = if (*copies, *min_acks) == (3, 2) { "auto".to_owned() } else { min_acks.to_string() };
         format!(
             "{seeds}--bootstrap-expect {nodes} --copies {copies} --min-acks {min_acks} --replica-reads {replica_reads} \
              --placement {} {} {} {} {}",

@@ -9,7 +9,8 @@ const COPIES_FOR_TWO_ACKS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MinAcks {
-    /// Two if the cluster can do without one of a slot's nodes, and otherwise one.
+    /// Two with at least three members and copies, and otherwise one. A drained member counts until it is
+    /// removed, so that maintenance makes no write less safe.
     Auto,
     Exactly(u8),
 }
@@ -19,13 +20,17 @@ impl MinAcks {
     pub fn in_cluster(self, state: &ClusterState) -> u8 {
         match self {
             MinAcks::Exactly(acks) => acks,
-            MinAcks::Auto if state.wanted_copies() >= COPIES_FOR_TWO_ACKS && state.level() >= levels::TWO_ACKS => 2,
+            MinAcks::Auto if is_large_enough(state) && state.level() >= levels::TWO_ACKS => 2,
             MinAcks::Auto => 1,
         }
     }
 
     /// True if the number rises when the upgrade is finished.
     pub fn awaits_upgrade(self, state: &ClusterState) -> bool {
-        self == MinAcks::Auto && state.wanted_copies() >= COPIES_FOR_TWO_ACKS && state.level() < levels::TWO_ACKS
+        self == MinAcks::Auto && is_large_enough(state) && state.level() < levels::TWO_ACKS
     }
+}
+
+fn is_large_enough(state: &ClusterState) -> bool {
+    state.copies().min(state.members().count()) >= COPIES_FOR_TWO_ACKS
 }

@@ -2,6 +2,9 @@
 
 use super::{Findings, Level, REPORT_PERIOD};
 use crate::node::Node;
+use forebay_cluster::levels;
+
+const FINISH_UPGRADE: &str = "Upgrade all nodes, and run `forebay cluster finish-upgrade`";
 
 impl Findings {
     pub(super) fn membership(&mut self, node: &Node) {
@@ -11,10 +14,14 @@ impl Findings {
             let advice = "Rows are loaded again. Restore other keys from a backup, and consider `--appendonly`";
             self.add(Level::Error, &problem, advice);
         }
+        if !member.has_level(levels::READ_ONLY_ROWS) && node.cache.origin.is_some() {
+            let problem = "Clients can overwrite rows in the cache until the upgrade is finished";
+            self.add(Level::Warning, problem, FINISH_UPGRADE);
+        }
         if member.min_acks.awaits_upgrade(&member.state()) {
             let problem =
                 "Writes do not wait for a replica until the upgrade is finished, so a crash can lose the last ones";
-            self.add(Level::Warning, problem, "Upgrade all nodes, and run `forebay cluster finish-upgrade`");
+            self.add(Level::Warning, problem, FINISH_UPGRADE);
         }
         if member.health.other_origin.lock().is_some() {
             let advice = "Give all nodes the same `--origin`. The log names both";
