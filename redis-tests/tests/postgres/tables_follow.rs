@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
@@ -88,34 +89,109 @@ fn a_time_comes_last_in_a_key_and_a_change_removes_the_keys_of_its_id() {
     assert_eq!(client.figure("forebay", "invalidated_entries"), 2);
 }
 
+#[track_caller]
+fn await_withheld(client: &mut Connection, key: &str, words: &str) {
+    let mut reply = Reply::NilBulk;
+    let is_withheld = eventually(TIMEOUT, || {
+        reply = client.command(&format!("GET {key}"));
+        reply.is_error("ORIGINERR") && reply.words().contains("is not served") && reply.words().contains(words)
+    });
+    assert!(is_withheld, "{key} -> {reply}");
+}
+
 #[test]
-fn schemas_and_columns_can_be_left_out_and_secrets_are_named() {
-    let database = Database::start(SHOP);
-    let (mut server, mut client) = start(&database.url(), "all,-auth.*,-users.password", false);
-    assert_eq!(client.command("GET users:1"), Reply::bulk(r#"{"id":1,"email":"ann@x","refresh_token":"t"}"#));
-    assert_eq!(client.command("GET auth.sessions:1"), Reply::NilBulk);
-    await_log(&mut server, "add -public.users.refresh_token to --tables");
-    database.sql(
-        "ALTER TABLE users RENAME password TO hash; ALTER TABLE users RENAME TO people; ALTER SCHEMA auth RENAME TO a",
-    );
-    client.await_reply("GET people:1", &Reply::bulk(r#"{"id":1,"email":"ann@x","refresh_token":"t"}"#));
-    assert_eq!(client.command("GET a.sessions:1"), Reply::NilBulk);
+fn secrets_and_tables_with_policies_are_left_out_unless_they_are_named() {
+    let database = Database::start(&format!("{SHOP} ALTER TABLE auth.sessions ENABLE ROW LEVEL SECURITY"));
+    let (server, mut client) = start(&as_app(&database), "all", false);
+    assert_eq!(client.command("GET users:1"), Reply::bulk(r#"{"id":1,"email":"ann@x"}"#));
+    await_withheld(&mut client, "auth.sessions:1", "row-level security");
+    assert_eq!(client.command("GET auth.sessions:active"), Reply::NilBulk);
+    let (is_right, output) = run(&["check", "--origin", &as_app(&database), "--tables", "all"]);
+    assert!(is_right && output.contains("+public.users.password") && output.contains("row-level security"), "{output}");
+
+    database.sql("ALTER TABLE orders ADD api_key text DEFAULT 'hunter2', ADD max_tokens int DEFAULT 7");
+    assert!(eventually(TIMEOUT, || {
+        client.command("DEL orders:1");
+        let row = client.command("GET orders:1").words();
+        assert!(!row.contains("hunter2"), "{row}");
+        row == r#"{"id":1,"user_id":1,"total":10,"max_tokens":7}"#
+    }));
+    database.sql("ALTER TABLE orders ENABLE ROW LEVEL SECURITY");
+    await_withheld(&mut client, "orders:1", "row-level security");
     drop(server);
+
+    let (_server, mut client) = start(&as_app(&database), "all,auth.sessions,+users.refresh_token", false);
+    assert_eq!(client.command("GET users:1"), Reply::bulk(r#"{"id":1,"email":"ann@x","refresh_token":"t"}"#));
+    assert_eq!(client.command("GET auth.sessions:1"), Reply::bulk(r#"{"id":1}"#));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
+fn exclusions_outlast_renamings_and_restarts_on_all_nodes() {
+    let database = Database::start(SHOP);
+    let options = ClusterOptions { nodes: 2, ..ClusterOptions::with("--tables all,-auth.*,-users.email") };
+    let mut cluster = Cluster::start(options.in_front_of(&database.url(), ""));
+    assert_eq!(cluster.nodes[0].connect().command("GET auth.sessions:1"), Reply::NilBulk);
     database.sql(
-        "ALTER TABLE people RENAME TO users; ALTER TABLE users RENAME hash TO password; ALTER SCHEMA a RENAME TO auth",
+        "ALTER TABLE users RENAME email TO contact; ALTER TABLE users RENAME password TO hash; \
+         ALTER TABLE users RENAME TO people; ALTER SCHEMA auth RENAME TO a; \
+         INSERT INTO people SELECT n, n, 'p', 't' FROM generate_series(2, 20) n",
     );
+    for is_restarted in [false, true] {
+        if is_restarted {
+            cluster.nodes[1].terminate();
+            assert!(cluster.nodes[1].await_end().success());
+            cluster.nodes[1].restart();
+            cluster.await_settled();
+        }
+        let mut client = cluster.nodes[1].connect();
+        for id in 1..=20 {
+            client.await_reply(&format!("GET people:{id}"), &Reply::bulk(&format!(r#"{{"id":{id}}}"#)));
+            await_withheld(&mut client, &format!("a.sessions:{id}"), "renamed from the excluded `auth.*`");
+        }
+    }
+}
 
-    let (mut server, mut client) = start(&database.url(), "all,-*.pin,-cards.numbr", false);
-    database.sql("ALTER TABLE orders ADD pin int; CREATE TABLE cards (id int PRIMARY KEY, number text); INSERT INTO cards VALUES (1, '')");
-    assert_eq!(client.command("GET orders:1"), Reply::bulk(r#"{"id":1,"user_id":1,"total":10}"#));
-    await_log(&mut server, "did you mean the column number?");
-    assert_eq!(client.command("GET cards:1"), Reply::NilBulk);
+#[test]
+fn an_exclusion_covers_the_tables_that_share_its_rows() {
+    let database = Database::start(
+        "CREATE TABLE events (id int PRIMARY KEY, note text) PARTITION BY LIST (id);
+         CREATE TABLE events_1 PARTITION OF events FOR VALUES IN (1); CREATE TABLE events_2 PARTITION OF events FOR VALUES IN (2);
+         CREATE TABLE people (id int PRIMARY KEY, wage int); CREATE TABLE staff (PRIMARY KEY (id)) INHERITS (people);
+         INSERT INTO events VALUES (1, 'one'), (2, 'two'); INSERT INTO staff VALUES (1, 100)",
+    );
+    let (_server, mut client) = start(&database.url(), "all,-events_1,-events.note,-people.wage", true);
+    assert_eq!(client.command("GET staff:1"), Reply::bulk(r#"{"id":1}"#));
+    await_withheld(&mut client, "events:1", "`events_1`");
+    database.sql("ALTER TABLE events DETACH PARTITION events_1; ALTER TABLE events DETACH PARTITION events_2");
+    client.await_reply("GET events_2:2", &Reply::bulk(r#"{"id":2}"#));
+    assert_eq!(client.command("MGET events:1 events_1:1"), Reply::Array(vec![Reply::NilBulk; 2]));
+}
 
-    let check = |tables| run(&["check", "--origin", &database.url(), "--tables", tables]);
-    let (is_right, output) = check("auth.*");
+#[test]
+fn nothing_is_served_beside_an_exclusion_without_a_match() {
+    let database = Database::start("SELECT");
+    let (server, mut client) = start(&database.url(), "all,-cards.numbr,-*.pin?", false);
+    database.sql("CREATE TABLE cards (id int PRIMARY KEY, number text); INSERT INTO cards VALUES (1, '')");
+    await_withheld(&mut client, "cards:1", "did you mean the column number?");
+    database.sql("ALTER TABLE cards RENAME number TO numbr; ALTER TABLE cards ADD pin int");
+    client.await_reply("GET cards:1", &Reply::bulk(r#"{"id":1}"#));
+    drop(server);
+
+    database.sql(SHOP);
+    let check = |args: &[&str]| run(&[&["check", "--origin", &database.url()], args].concat());
+    let (is_right, output) = check(&["--tables", "auth.*"]);
     assert!(is_right && output.contains("auth.sessions:{id}") && !output.contains("users:"), "{output}");
-    let (is_right, output) = check("all,-users.pasword");
-    assert!(!is_right && output.contains("did you mean the column password?"), "{output}");
+    for (args, words) in [
+        (&["--tables", "all,-users.emai"][..], "did you mean the column email?"),
+        (&["--tables", "all,-user.email"], "did you mean the table users?"),
+        (&["--queries", "--queries-exclude", "ordrs"], "did you mean the table orders?"),
+    ] {
+        let (is_right, output) = check(args);
+        assert!(!is_right && output.contains(words), "{output}");
+        let started = Forebay::start(ForebayOptions::with(&[&["--origin", &database.url()], args].concat()));
+        assert!(started.is_err_and(|error| error.to_string().contains(words)), "{args:?}");
+    }
 
     database.sql("CREATE ROLE reader LOGIN; GRANT SELECT (id, email) ON users TO reader");
     let (_server, mut client) = start(&database.url().replace("postgres@", "reader@"), "users", false);
@@ -123,24 +199,22 @@ fn schemas_and_columns_can_be_left_out_and_secrets_are_named() {
 }
 
 #[test]
-fn policies_are_followed_and_hidden_tables_are_named() {
+fn policies_are_followed_and_a_table_without_visible_rows_is_refused() {
     let database = Database::start(SHOP);
     database.sql(
         "ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
          CREATE POLICY own ON orders USING (user_id IN (SELECT id FROM users WHERE email IS NOT NULL)); \
          ALTER TABLE auth.sessions ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY",
     );
-    let (mut server, mut client) = start(&as_app(&database), "all", false);
+    let (_server, mut client) = start(&as_app(&database), "all,orders", false);
     assert!(!get_after_sync(&mut client, "orders:1").is_nil());
     database.sql("UPDATE users SET email = NULL");
     assert_eq!(get_after_sync(&mut client, "orders:1"), Reply::NilBulk);
 
-    let hidden = "row-level security hides all rows of auth.sessions";
-    await_log(&mut server, hidden);
     let explained = client.call(&["FOREBAY.EXPLAIN", "auth.sessions:1"]).expect("a reply");
-    assert!(String::from_utf8_lossy(&explained).contains(hidden));
-    assert!(client.info("forebay", "feed_wal_fault").is_some_and(|fault| fault.starts_with("warning:")));
-    assert!(run(&["check", "--origin", &as_app(&database), "--tables", "all"]).1.contains(hidden));
+    assert!(String::from_utf8_lossy(&explained).contains("row-level security"));
+    let (is_right, output) = run(&["check", "--origin", &as_app(&database), "--tables", "auth.sessions"]);
+    assert!(!is_right && output.contains("hides all rows"), "{output}");
 }
 
 #[test]

@@ -156,7 +156,7 @@ fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
          CREATE POLICY owned ON counters USING (id IN (SELECT id FROM owners))",
     );
     let url = database.url().replace("postgres@", "app@");
-    let mut cluster = prepare(ClusterOptions::with(&format!("--origin {url} --tables all")));
+    let mut cluster = prepare(ClusterOptions::with(&format!("--origin {url} --tables owners,counters")));
     cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     let values = "SELECT 'counters:' || id, row_to_json(counters) FROM counters";

@@ -24,7 +24,7 @@ pub use feeds::{choose_feeds, with_feeds};
 pub use findings::GroupFindings;
 pub use tables::{
     Following, SelectionError, ServedTables, TableSelection, TablesError, TablesWatch, UNFOLLOWED_TTL, WithheldTable,
-    serve_tables,
+    match_exclusions, serve_tables,
 };
 pub use warnings::Warnings;
 pub use workload::{Queries, SuggestedGroups, suggest_groups};

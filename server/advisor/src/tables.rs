@@ -3,7 +3,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `selection`, `exclusion` | the value of `--tables` |
+//! | `selection`, `exclusion` | the value of `--tables`, and the tables and columns that are left out |
 //! | `relation`, `postgres`, `sqlite` | the tables of a database, and why one cannot be served |
 //! | `table_group` | the group of a table: its keys and its query |
 //! | `following` | the change feed that the database allows for each table |
@@ -20,7 +20,6 @@ mod suggestion;
 mod table_group;
 mod watch;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use forebay_origin::internals::{SessionError, without_password};
@@ -56,8 +55,6 @@ pub struct ServedTables {
     pub warnings: Vec<Diagnostic>,
     /// The groups for a groups file: those of the tables, and more for their other keys.
     pub suggested: Vec<GroupConfig>,
-    /// The tables and columns that `--tables` has left out so far.
-    left_out: BTreeSet<selection::Place>,
     /// The change feeds of the tables.
     pub following: Vec<Following>,
     /// The [`TablesWatch::version`] at which the tables were listed. `None` if Postgres had no table.
@@ -111,18 +108,9 @@ fn look_up<'a>(
 ) -> BoxFuture<'a, Result<ServedTables, TablesError>> {
     async move {
         let is_sqlite = config.is_sqlite();
-        let listing = tokio::time::timeout(CATALOGUE_TIMEOUT, async {
-            if !is_sqlite {
-                return postgres::relations(&config.url, CATALOGUE_TIMEOUT, &config.feed_name).await;
-            }
-            let relations = sqlite::relations(&config.url, CATALOGUE_TIMEOUT).await?;
-            Ok(Listing { version: Some(watch::sqlite_version(&relations)), relations })
-        });
-        let late = |_| SessionError::TooSlow;
-        let Listing { relations, version } =
-            listing.await.map_err(late).and_then(|read| read).map_err(|error| failed(config, error))?;
-        let Selected { tables, withheld, mut passed_over, mut warnings, left_out } =
-            selection.select(relations).map_err(TablesError::Diagnostics)?;
+        let Listing { relations, version } = list(config).await?;
+        let Selected { tables, withheld, mut passed_over, mut warnings } =
+            selection.select(relations, &config.exclusions).map_err(TablesError::Diagnostics)?;
         let mut served = table_group::groups_of(tables, own, &mut passed_over);
         refuse_too_many(served.len() + own.len())?;
         let following = if is_sqlite {
@@ -144,13 +132,36 @@ fn look_up<'a>(
             withheld,
             warnings,
             suggested,
-            left_out,
             following,
             version,
             origin: without_password(&config.url),
         })
     }
     .boxed()
+}
+
+/// Compares the exclusions with the database, for a node that serves no tables.
+///
+/// # Errors
+/// When the primary does not answer or refuses the query, and when an exclusion matches nothing.
+pub fn match_exclusions(config: &OriginConfig) -> BoxFuture<'_, Result<ServedTables, TablesError>> {
+    async move {
+        let Listing { relations, version } = list(config).await?;
+        TableSelection::default().select(relations, &config.exclusions).map_err(TablesError::Diagnostics)?;
+        Ok(ServedTables { version, ..ServedTables::default() })
+    }
+    .boxed()
+}
+
+async fn list(config: &OriginConfig) -> Result<Listing, TablesError> {
+    let listing = tokio::time::timeout(CATALOGUE_TIMEOUT, async {
+        if !config.is_sqlite() {
+            return postgres::relations(&config.url, CATALOGUE_TIMEOUT, &config.feed_name).await;
+        }
+        let relations = sqlite::relations(&config.url, CATALOGUE_TIMEOUT).await?;
+        Ok(Listing { version: Some(watch::sqlite_version(&relations)), relations })
+    });
+    listing.await.unwrap_or(Err(SessionError::TooSlow)).map_err(|error| failed(config, error))
 }
 
 fn refuse_too_many(groups: usize) -> Result<(), TablesError> {

@@ -78,6 +78,7 @@ pub fn suggest_groups<'a>(
         let mut report = Report { origin, ..Report::default() };
         let (statements, top) = match queries {
             Queries::Workload { top } => {
+                sessions.analyzer.exclude(&config.exclusions);
                 (statistics::statements(&mut sessions.catalog).await.map_err(diagnostics)?, top)
             }
             Queries::Pasted { file, text } => (

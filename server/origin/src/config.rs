@@ -16,10 +16,12 @@ pub(crate) mod look_alike;
 pub(crate) mod script;
 pub(crate) mod text_file;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::diagnostic::Diagnostic;
 use crate::connect::Database;
+use crate::exclusions::Exclusions;
 use crate::group::Reads;
 use crate::learned::QueriesConfig;
 use crate::targets::breaker::BreakerConfig;
@@ -87,6 +89,8 @@ pub struct OriginConfig {
     pub is_feed_required: bool,
     /// The `read_only` of the groups of `--tables`.
     pub tables_read_only: Option<bool>,
+    /// The tables and columns that `--tables` and learned queries leave out.
+    pub exclusions: Arc<Exclusions>,
     /// The setting `reads` of the groups of `--tables`.
     pub tables_reads: Reads,
     /// True if all groups that name no feed use `notify`, even in an SQLite file.
@@ -127,6 +131,7 @@ impl OriginConfig {
             stale_if_error: None,
             is_feed_required: false,
             tables_read_only: None,
+            exclusions: Arc::default(),
             tables_reads: Reads::Cached,
             tables_use_triggers: false,
             kafka: KafkaConfig::default(),

@@ -24,7 +24,7 @@ pub(crate) mod wire_result;
 
 use std::sync::Arc;
 
-use crate::group::invalidation::TableName;
+use crate::exclusions::Exclusions;
 use crate::group::key_types::KeyTypes;
 use crate::group::pattern::KeyPattern;
 use crate::group::{Feed, GroupConfig, Shape};
@@ -36,12 +36,12 @@ use profile::Profile;
 pub(crate) const NAME_PREFIX: &str = "__forebay__:";
 
 /// The settings of learned queries.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct QueriesConfig {
     /// The primary's URL with the login for learned queries. `None` for the origin's own.
     pub url: Option<String>,
-    /// The tables that no learned query may read.
-    pub excluded: Vec<TableName>,
+    /// The tables and columns that no learned query may read: [`crate::OriginConfig::exclusions`].
+    pub exclusions: Arc<Exclusions>,
     /// True with `--queries`. Otherwise only the node's own Postgres port reaches the queries.
     pub is_open: bool,
 }

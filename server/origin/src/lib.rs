@@ -10,6 +10,7 @@
 //! | `origin` | the entry point for loads, writes and changes of groups |
 //! | `config` | the configuration of an origin, reading TOML files, and the errors in them |
 //! | `group` | groups, their file, and finding the group of a key |
+//! | `exclusions` | the tables and columns that must not be served |
 //! | `learned` | the groups behind the Postgres port and `FOREBAY.QUERY` |
 //! | `load` | loads, their batches and their limits |
 //! | `write` | writes to the primary |
@@ -29,6 +30,7 @@
 mod config;
 mod connect;
 mod endpoint;
+mod exclusions;
 mod group;
 pub mod internals;
 mod json_text;
@@ -58,6 +60,8 @@ pub use config::text_file::{TextFileError, read_password_file, read_text_file, s
 pub use config::{OriginConfig, ReplicaIdentity};
 pub use connect::{ByteStream, Hop, Timelines, URL_FILE, Upstream, UpstreamSocket};
 pub use endpoint::ServerId;
+pub use exclusions::pattern::{NamePattern, NamePatternError};
+pub use exclusions::{Exclusions, Traces};
 pub use group::diagnostics::conflicts_among;
 pub use group::dispatch::GroupMatch;
 pub use group::feed_choice::{ChosenFeed, FeedChoices};

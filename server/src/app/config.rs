@@ -258,9 +258,9 @@ impl Config {
         let node = read_node(reader);
         let listeners = ListenerConfig::read(reader);
         let identity = IdentityConfig::read(reader);
-        let origin = read_origin(reader);
+        let mut origin = read_origin(reader);
         let (groups, warnings) = read_groups(reader, file.as_ref(), origin.is_some());
-        let tables = read_tables(reader, origin.is_some());
+        let tables = read_tables(reader, origin.as_mut());
         let requirepass = reader.optional("requirepass", parse::text).filter(|password| !password.is_empty());
         let other_requirepass = read_other_password(reader, requirepass.is_some());
         let (aclfile, demands_login) = read_aclfile(reader, file.as_ref(), requirepass.is_some());

@@ -62,7 +62,6 @@ pub mod withheld;
 pub(crate) use file::shared_file;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
@@ -164,9 +163,8 @@ impl Agreement {
         tables: Option<TableSelection>,
         withheld: Vec<WithheldTable>,
         reported: Vec<String>,
-        data_dir: Option<&Path>,
+        saved_tables: Option<SavedTables>,
     ) -> Agreement {
-        let saved_tables = data_dir.zip(tables.as_ref()).map(|(directory, tables)| SavedTables::new(directory, tables));
         let (of_tables, own): (_, Vec<_>) = groups.iter().cloned().partition(|group| group.is_of_table);
         let file = file::OwnFile::of(own.clone());
         let sources = Sources { own, tables: of_tables, withheld, ..Sources::default() };

@@ -180,6 +180,7 @@ mod tests {
             FeedRequest,
             FeedReport,
             Tables,
+            Excluded,
             GroupHistory,
             ForgottenGroups,
             KeyspaceEvents,

@@ -1,88 +1,69 @@
-//! The parts of `--tables` that leave something out, such as `-auth.*` and `-users.password`.
+//! Applies the [`Exclusions`] to the tables of a listing, and explains the result.
 
-use std::fmt;
+use std::collections::HashMap;
 
-use forebay_origin::internals::Name;
-use forebay_origin::{Diagnostic, nearest};
+use forebay_origin::internals::{CatalogColumn, CatalogTable, ExclusionCause, Family, Name};
+use forebay_origin::{Diagnostic, Exclusions};
 
 use super::PLACE;
 use super::relation::Relation;
 
-/// Parts of the names of columns that probably hold secrets.
-const SECRETS: [&str; 8] = ["password", "passwd", "secret", "token", "api_key", "apikey", "private_key", "privatekey"];
-
-/// Names with dots between them. `None` is `*`, which stands for any name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Exclusion(pub(super) Vec<Option<String>>);
-
-impl Exclusion {
-    /// True for `table` and `schema.table`.
-    pub(super) fn has_table(&self, table: &Relation) -> bool {
-        names(&self.0, table)
+/// Marks the tables and columns that are left out. Returns an error for each exclusion without a match.
+pub(super) fn apply(exclusions: &Exclusions, relations: &mut [Relation]) -> Vec<Diagnostic> {
+    let tables = Vec::from_iter(relations.iter().map(catalog_table));
+    let families = families(relations, &tables);
+    for ((relation, family), mut left_out) in relations.iter_mut().zip(&families).zip(exclusions.judge_all(&families)) {
+        // A table with a possible secret lists its columns, because its `SELECT *` would be refused.
+        relation.may_hide_columns =
+            left_out.may_lack_columns || family.table.columns.iter().any(CatalogColumn::has_secret_name);
+        (relation.exclusion, relation.has_row_security) = (left_out.table, family.has_row_security());
+        for column in &mut relation.columns {
+            // A client that reads a row knows its key.
+            let is_hidden = |cause: &ExclusionCause| *cause != ExclusionCause::Secret || column.key_place.is_none();
+            let cause = left_out.columns.remove(&column.name).filter(is_hidden);
+            column.is_secret = !column.is_left_out && cause == Some(ExclusionCause::Secret);
+            column.is_left_out |= cause.is_some();
+        }
     }
-
-    /// True for `table.column` and `schema.table.column`.
-    pub(super) fn has_column(&self, table: &Relation, column: &str) -> bool {
-        self.0.split_last().is_some_and(|(last, rest)| last.as_deref() == Some(column) && names(rest, table))
-    }
-
-    /// True if it names a column that the table has, or may get.
-    pub(super) fn may_have_column(&self, table: &Relation) -> bool {
-        self.0.last().and_then(Option::as_ref).is_some_and(|column| self.has_column(table, column))
-    }
-
-    pub(super) fn has_effect(&self, relations: &[Relation]) -> bool {
-        let has_column = |table: &Relation| table.columns.iter().any(|column| self.has_column(table, &column.name));
-        relations.iter().any(|table| self.has_table(table) || has_column(table))
-    }
-
-    /// The error of an exclusion without an effect. It is an `Err` if the table exists, because the
-    /// column is probably misspelt. Otherwise a later migration may create the table.
-    pub(super) fn without_effect(&self, relations: &[Relation]) -> Result<Diagnostic, Diagnostic> {
-        let diagnostic = |hint: String| Diagnostic::unplaced(PLACE, format!("`{self}` leaves nothing out"), hint);
-        let Some((Some(column), table @ [.., Some(_)])) = self.0.split_last() else {
-            return Ok(diagnostic(String::new()));
-        };
-        let Some(table) = relations.iter().find(|relation| names(table, relation)) else {
-            let known: Vec<&str> = relations.iter().map(|relation| relation.name.as_str()).collect();
-            let meant = table.last().and_then(|name| nearest(name.as_deref()?, &known));
-            return Ok(diagnostic(
-                meant.map(|meant| format!("did you mean the table {}?", Name(meant))).unwrap_or_default(),
-            ));
-        };
-        let columns: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
-        Err(diagnostic(match nearest(column, &columns) {
-            Some(meant) => format!("did you mean the column {}?", Name(meant)),
-            None => format!("the columns of {} are {}", table.table_name(), columns.join(", ")),
-        }))
-    }
+    let unmatched = exclusions.unmatched().into_iter().map(|pattern| {
+        let meant = pattern.nearest(&tables).map(|meant| format!("did you mean {meant}? ")).unwrap_or_default();
+        let problem = format!("the exclusion `{pattern}` matches nothing, so it may be misspelt or outdated");
+        let hint = format!("{meant}correct or remove it, or write `{pattern}?` for a name that need not exist");
+        Diagnostic::unplaced("--tables, --queries-exclude", problem, hint)
+    });
+    unmatched.collect()
 }
 
-fn names(names: &[Option<String>], table: &Relation) -> bool {
-    let is_table = |name: &Option<String>| name.as_ref().is_none_or(|name| table.is_named(name));
-    match names {
-        [name] => is_table(name),
-        [schema, name] => schema.as_ref().is_none_or(|schema| *schema == table.schema) && is_table(name),
-        _ => false,
-    }
-}
-
-/// A warning about the served columns of a table whose names look like those of secrets.
+/// A warning about the columns of a served table that are left out as secrets.
 pub(super) fn secrets(table: &Relation) -> Option<Diagnostic> {
-    let is_secret = |name: &str| SECRETS.iter().any(|word| name.to_lowercase().contains(word));
-    let secrets = table.columns.iter().filter(|column| !column.is_left_out && is_secret(&column.name));
-    let (names, exclusions): (Vec<String>, Vec<String>) = secrets
-        .map(|column| (format!("`{}`", column.name), format!("-{}.{}", table.table_name(), Name(&column.name))))
-        .unzip();
-    let problem =
-        format!("every client can read {} of `{}`, which may be secret", names.join(" and "), table.table_name());
-    (!names.is_empty())
-        .then(|| Diagnostic::unplaced(PLACE, problem, format!("add {} to --tables", exclusions.join(","))))
+    let secrets = || table.columns.iter().filter(|column| column.is_secret);
+    let names = Vec::from_iter(secrets().map(|column| format!("`{}`", column.name))).join(" and ");
+    let first = format!("{}.{}", table.table_name(), Name(&secrets().next()?.name));
+    let problem = format!("the values of `{}` lack {names}, which may be secret", table.table_name());
+    Some(Diagnostic::unplaced(PLACE, problem, format!("add +{first} to --tables to serve it, or -{first} to confirm")))
 }
 
-impl fmt::Display for Exclusion {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = self.0.iter().map(|name| name.as_ref().map_or("*".to_owned(), |name| Name(name).to_string()));
-        write!(out, "-{}", names.collect::<Vec<_>>().join("."))
+fn catalog_table(relation: &Relation) -> CatalogTable {
+    let Relation { id, schema, name, ignores_case, has_row_security, columns, .. } = relation.clone();
+    let columns =
+        columns.into_iter().map(|it| CatalogColumn { number: it.number, name: it.name, type_name: it.type_name });
+    CatalogTable { id, schema, name, ignores_case, has_row_security, columns: columns.collect() }
+}
+
+/// The family of each relation. `tables` has the same order.
+fn families<'t>(relations: &[Relation], tables: &'t [CatalogTable]) -> Vec<Family<'t>> {
+    let places: HashMap<i64, usize> = relations.iter().enumerate().map(|(place, it)| (it.oid, place)).collect();
+    let alone = |table| Family { table, ancestors: Vec::new(), descendants: Vec::new() };
+    let mut families = Vec::from_iter(tables.iter().map(alone));
+    for (place, relation) in relations.iter().enumerate() {
+        let mut next = relation.parents.clone();
+        while let Some(oid) = next.pop() {
+            if let Some(&ancestor) = places.get(&oid) {
+                families[place].ancestors.push(&tables[ancestor]);
+                families[ancestor].descendants.push(&tables[place]);
+                next.extend(&relations[ancestor].parents);
+            }
+        }
     }
+    families
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use forebay_origin::internals::{Catalog, SessionError, literal, session_error};
+use forebay_origin::internals::{Catalog, SessionError, TABLE_ID, literal, session_error};
 use forebay_origin::schemas_of_loads;
 use sqlx::Row;
 use sqlx::postgres::PgRow;
@@ -14,7 +14,8 @@ use super::watch::VERSION;
 
 /// All tables, views and foreign tables outside the system schemas. `$1` is the name of the feed.
 /// Its publication has the same name, and its triggers have names that begin with it. `$2` is the
-/// query for the catalog's version. A table belongs to an extension also by its schema, or by its heirs, as a
+/// query for the catalog's version, and `$3` is [`TABLE_ID`].
+/// A table belongs to an extension also by its schema, or by its heirs, as a
 /// hypertable of TimescaleDB does.
 const RELATIONS: &str = concat!("
     SELECT ($2) AS version, c.oid::int8 AS oid, s.nspname::text AS schema, c.relname::text AS name,
@@ -28,7 +29,11 @@ const RELATIONS: &str = concat!("
                     WHERE i.indrelid = c.oid AND i.indisprimary AND NOT has_column_privilege(c.oid, k, 'SELECT'))
                 THEN concat('SELECT ON ', quote_ident(s.nspname), '.', quote_ident(c.relname)) END
         ], NULL) AS missing_rights,
-        c.relrowsecurity AND row_security_active(c.oid) AS is_secured,
+        c.relrowsecurity AND row_security_active(c.oid) AS is_secured, c.relrowsecurity AS has_row_security,
+        c.relrowsecurity AND row_security_active(c.oid) AND NOT EXISTS (SELECT FROM pg_catalog.pg_policy p, unnest(p.polroles) named
+            WHERE p.polrelid = c.oid AND p.polpermissive AND p.polcmd IN ('r', '*') AND p.polqual IS NOT NULL
+                AND CASE named WHEN 0 THEN true ELSE pg_has_role(named, 'USAGE') END) AS hides_all_rows,
+        $3 AS id, ARRAY(SELECT inhparent::int8 FROM pg_catalog.pg_inherits WHERE inhrelid = c.oid) AS parents,
         to_json(ARRAY(SELECT DISTINCT jsonb_build_array(other.is_unique, ARRAY(SELECT a.attname FROM unnest(other.numbers) WITH ORDINALITY k(number, place)
                 JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = k.number ORDER BY place))
             FROM (SELECT true, (i.indkey::int2[])[0:i.indnkeyatts - 1] FROM pg_catalog.pg_index i
@@ -92,7 +97,8 @@ pub(super) async fn relations(url: &str, timeout: Duration, feed: &str) -> Resul
 
 /// The parameters are sent as literals, so that the queries work through any pooler.
 async fn read(session: &mut Catalog, feed: &str) -> Result<Listing, SessionError> {
-    let rows = session.rows(&RELATIONS.replace("$2", VERSION).replace("$1", &literal(feed))).await?;
+    let rows =
+        session.rows(&RELATIONS.replace("$3", TABLE_ID).replace("$2", VERSION).replace("$1", &literal(feed))).await?;
     let version = rows.first().map(|row| row.try_get("version")).transpose().map_err(session_error)?;
     let oids = rows.iter().map(|row| row.try_get("oid")).collect::<Result<Vec<i64>, _>>().map_err(session_error)?;
     let listed: Vec<String> = oids.iter().map(i64::to_string).collect();
@@ -115,6 +121,11 @@ fn relation(row: &PgRow, columns: Vec<Column>) -> Result<Relation, sqlx::Error> 
     };
     Ok(Relation {
         oid: row.try_get("oid")?,
+        id: row.try_get::<Option<i64>, _>("id")?.map(i64::unsigned_abs),
+        parents: row.try_get("parents")?,
+        exclusion: None,
+        hides_all_rows: row.try_get("hides_all_rows")?,
+        has_row_security: row.try_get("has_row_security")?,
         may_hide_columns: false,
         schema: row.try_get("schema")?,
         name: row.try_get("name")?,
@@ -149,6 +160,7 @@ fn column(row: &PgRow) -> Result<Column, sqlx::Error> {
         sql_type: row.try_get("sql_type")?,
         is_enum: row.try_get("is_enum")?,
         is_left_out: row.try_get("is_left_out")?,
+        is_secret: false,
         operator_schema: row.try_get("operator_schema")?,
     })
 }

@@ -1,5 +1,6 @@
 //! A table as its database describes it, and the reasons why a table cannot be served.
 
+use forebay_origin::internals::ExclusionCause;
 use forebay_origin::{Diagnostic, MAX_CAPTURES, TableName};
 
 use super::PLACE;
@@ -19,6 +20,12 @@ pub(super) const OWN_GROUP: &str = "write a group with a query of your own in a 
 pub(super) struct Relation {
     /// 0 in SQLite.
     pub(super) oid: i64,
+    /// As [`forebay_origin::internals::CatalogTable::id`].
+    pub(super) id: Option<u64>,
+    /// The oids of the tables that it inherits from, or is a partition of.
+    pub(super) parents: Vec<i64>,
+    /// Set if the exclusions leave it out.
+    pub(super) exclusion: Option<ExclusionCause>,
     pub(super) schema: String,
     pub(super) name: String,
     /// Schema and name as the database quotes them.
@@ -45,6 +52,10 @@ pub(super) struct Relation {
     pub(super) has_keyword_schema: bool,
     /// True if row-level security applies to the user.
     pub(super) is_secured: bool,
+    /// True if no policy then lets the user see any row.
+    pub(super) hides_all_rows: bool,
+    /// True if it has row-level security for any role, or shares rows with such a table.
+    pub(super) has_row_security: bool,
     /// The columns of unique indexes (true) and of foreign keys (false).
     pub(super) other_keys: Vec<(bool, Vec<String>)>,
     pub(super) access: FeedAccess,
@@ -89,6 +100,8 @@ pub(super) struct Column {
     pub(super) is_enum: bool,
     /// True if `--tables` excludes the column, or the user may not read it.
     pub(super) is_left_out: bool,
+    /// True if it is left out only because it looks like a secret.
+    pub(super) is_secret: bool,
 }
 
 impl Relation {
@@ -121,9 +134,10 @@ impl Relation {
     }
 
     /// The reason why the table cannot be served, and a hint. `None` if it can be served.
-    pub(super) fn obstacle(&self) -> Option<Diagnostic> {
+    /// `is_named` is true if `--tables` has its name.
+    pub(super) fn obstacle(&self, is_named: bool) -> Option<Diagnostic> {
         let obstacle = self.unfit_kind().or_else(|| self.unfit_key()).or_else(|| self.unfit_name());
-        let (what, hint) = obstacle.or_else(|| self.unfit_rights())?;
+        let (what, hint) = obstacle.or_else(|| self.unfit_rights()).or_else(|| self.guarded(is_named))?;
         Some(Diagnostic::unplaced(PLACE, format!("`{}` {what}", self.table_name()), hint))
     }
 
@@ -167,6 +181,26 @@ impl Relation {
             return obstacle("has a `.` or a `:` in its name, which separate the parts of a key", OWN_GROUP);
         }
         if self.has_keyword_schema { obstacle("is in a schema whose name is an SQL keyword", OWN_GROUP) } else { None }
+    }
+
+    fn guarded(&self, is_named: bool) -> Option<Obstacle> {
+        if let Some(ExclusionCause::Related(rule)) = &self.exclusion {
+            let what = format!("was renamed from the excluded `{rule}`, or shares rows with it");
+            obstacle(what, "exclude it by its present name, or remove that exclusion")
+        } else if self.has_row_security && !is_named {
+            let name = self.table_name();
+            obstacle(
+                "has row-level security",
+                format!("add {name} to --tables if all clients may read the rows that the role of --origin sees"),
+            )
+        } else if self.hides_all_rows {
+            obstacle(
+                "has row-level security that hides all rows from this user",
+                "add a policy for the role of --origin",
+            )
+        } else {
+            None
+        }
     }
 
     fn unfit_rights(&self) -> Option<Obstacle> {
@@ -223,7 +257,7 @@ pub(super) mod tests {
         let change = |change: fn(&mut Relation)| {
             let mut table = relation("users", &["shop", "id"]);
             change(&mut table);
-            table.obstacle().map(|diagnostic| (diagnostic.problem, diagnostic.hint))
+            table.obstacle(false).map(|diagnostic| (diagnostic.problem, diagnostic.hint))
         };
         assert_eq!(change(|_| {}), None);
         for (obstacle, words) in [

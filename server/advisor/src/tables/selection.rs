@@ -1,13 +1,14 @@
 //! The value of `--tables`: `all`, or names as in SQL, such as `users, shop.*, "Order items"`. Names
-//! with a `-` are left out.
+//! with a `-` are left out, and columns with a `+` are served although they look like secrets.
 
-use std::collections::BTreeSet;
 use std::str::FromStr;
 
-use forebay_origin::{Diagnostic, Invalidation, InvalidationError, TableName, nearest};
+use forebay_origin::internals::{ExclusionCause, split_names};
+use forebay_origin::{
+    Diagnostic, Exclusions, Invalidation, InvalidationError, NamePattern, NamePatternError, TableName, nearest,
+};
 
-use super::exclusion::Exclusion;
-use super::{PLACE, Relation, ServedTables, WithheldTable};
+use super::{PLACE, Relation, WithheldTable, exclusion};
 
 /// The word that selects every table.
 const ALL: &str = "all";
@@ -20,14 +21,12 @@ pub struct TableSelection {
     /// The schemas of which every such table is served.
     schemas: Vec<String>,
     pub named: Vec<TableName>,
-    excluded: Vec<Exclusion>,
-    /// The tables and columns that were left out so far, which stay left out when they are renamed.
-    /// `None` before the first listing. Afterwards, a name that cannot be served is no error.
-    left_out: Option<BTreeSet<Place>>,
+    /// The names with a `-` and with a `+`, which become a part of the [`Exclusions`].
+    pub excluded: Vec<NamePattern>,
+    pub exposed: Vec<NamePattern>,
+    /// True after a node's start. From then on, a name that cannot be served is no error.
+    is_running: bool,
 }
-
-/// The oid of a table, and the number of a column or 0.
-pub(super) type Place = (i64, i16);
 
 /// The error of a text that is not a selection of tables.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,10 +35,10 @@ pub enum SelectionError {
     Empty,
     #[error("`{0}` names columns")]
     Columns(String),
-    #[error("`all` is given together with other names")]
-    AllAmongOthers,
+    #[error(transparent)]
+    Pattern(#[from] NamePatternError),
     #[error("`{0}` has a `*` in the wrong place, or too many dots")]
-    Pattern(String),
+    Schema(String),
     #[error("`{0}` is not the name of a table: {1}")]
     Name(String, InvalidationError),
 }
@@ -48,11 +47,10 @@ impl SelectionError {
     /// How to correct the text.
     pub fn hint(&self) -> &'static str {
         match self {
-            SelectionError::AllAmongOthers => "write `all` alone, or '\"all\"' for a table of that name",
             SelectionError::Name(_, error @ (InvalidationError::UnclosedQuote | InvalidationError::Unexpected(..))) => {
                 error.hint()
             }
-            SelectionError::Pattern(_) => {
+            SelectionError::Pattern(_) | SelectionError::Schema(_) => {
                 "write shop.* for a schema, or -auth.*, -logs or -users.password to leave something out"
             }
             _ => "write `all`, or names with commas between them, such as users,shop.orders",
@@ -65,44 +63,25 @@ impl FromStr for TableSelection {
 
     fn from_str(text: &str) -> Result<Self, SelectionError> {
         let mut selection = TableSelection::default();
-        for item in split(text, |sign| sign == ',' || sign.is_whitespace()) {
-            match (item.strip_prefix('-'), item.strip_suffix(".*")) {
-                (Some(excluded), _) => selection.excluded.push(Exclusion(pattern(excluded, 3)?)),
-                (None, Some(schema)) => match pattern(schema, 1)?.pop().flatten() {
-                    Some(schema) => selection.schemas.push(schema),
-                    None => return Err(SelectionError::Pattern(item.to_owned())),
-                },
-                (None, None) if item.eq_ignore_ascii_case(ALL) => selection.is_all = true,
-                (None, None) => selection.named.push(table(item)?),
+        for item in split_names(text, |sign| sign == ',' || sign.is_whitespace()) {
+            if let Some(excluded) = item.strip_prefix('-') {
+                selection.excluded.push(excluded.parse()?);
+            } else if let Some(exposed) = item.strip_prefix('+') {
+                selection.exposed.push(exposed.parse()?);
+            } else if let Some(schema) = item.strip_suffix(".*") {
+                let schema = table(schema).ok().filter(|name| name.schema.is_none());
+                selection.schemas.push(schema.ok_or_else(|| SelectionError::Schema(item.to_owned()))?.name);
+            } else if item.eq_ignore_ascii_case(ALL) {
+                selection.is_all = true;
+            } else {
+                selection.named.push(table(item)?);
             }
         }
         selection.named.sort();
         selection.named.dedup();
-        match (selection.is_all, selection.named.is_empty() && selection.schemas.is_empty()) {
-            (false, true) => Err(SelectionError::Empty),
-            (true, false) => Err(SelectionError::AllAmongOthers),
-            _ => Ok(selection),
-        }
+        let is_empty = !selection.is_all && selection.named.is_empty() && selection.schemas.is_empty();
+        if is_empty { Err(SelectionError::Empty) } else { Ok(selection) }
     }
-}
-
-/// At most `most` names with dots between them. `None` is `*`.
-fn pattern(text: &str, most: usize) -> Result<Vec<Option<String>>, SelectionError> {
-    let names = split(text, |sign| sign == '.');
-    if !(1..=most).contains(&names.len()) || names.get(2) == Some(&"*") {
-        return Err(SelectionError::Pattern(text.to_owned()));
-    }
-    names.into_iter().map(|name| (name != "*").then(|| Ok(table(name)?.name)).transpose()).collect()
-}
-
-/// The names between separators. A name in double quotes can contain them.
-fn split(text: &str, is_separator: fn(char) -> bool) -> Vec<&str> {
-    let mut is_quoted = false;
-    let is_end = |sign: char| {
-        is_quoted ^= sign == '"';
-        !is_quoted && is_separator(sign)
-    };
-    text.split(is_end).filter(|name| !name.is_empty()).collect()
 }
 
 fn table(name: &str) -> Result<TableName, SelectionError> {
@@ -120,9 +99,8 @@ pub(super) struct Selected {
     /// The reasons why `--tables all` leaves out tables that cannot be served.
     pub(super) passed_over: Vec<Diagnostic>,
     pub(super) withheld: Vec<WithheldTable>,
-    /// The exclusions that have no effect.
+    /// The errors that would stop a starting node.
     pub(super) warnings: Vec<Diagnostic>,
-    pub(super) left_out: BTreeSet<Place>,
 }
 
 impl TableSelection {
@@ -131,78 +109,54 @@ impl TableSelection {
         TableSelection { is_all: true, ..TableSelection::default() }
     }
 
-    /// A text that differs between any two values of `--tables`.
+    /// A text that differs between any two values of `--tables`, except for their exclusions.
     pub fn signature(&self) -> String {
-        format!("{:?}", (self.is_all, &self.schemas, &self.named, &self.excluded))
+        format!("{:?}", (self.is_all, &self.schemas, &self.named))
     }
 
     /// The selection for the next listing of a running node, which must outlast migrations.
-    pub fn after(&self, served: &ServedTables) -> TableSelection {
-        TableSelection { left_out: Some(served.left_out.clone()), ..self.clone() }
+    pub fn running(&self) -> TableSelection {
+        TableSelection { is_running: true, ..self.clone() }
     }
 
     /// Selects tables among all relations of a database.
     ///
     /// # Errors
-    /// Returns an error for each name that no table has, and for each named table that cannot be
-    /// served.
-    pub(super) fn select(&self, relations: Vec<Relation>) -> Result<Selected, Vec<Diagnostic>> {
-        let (mut selected, mut diagnostics) = (Selected::default(), Vec::new());
-        selected.left_out = self.left_out.clone().unwrap_or_default();
-        for exclusion in self.excluded.iter().filter(|exclusion| !exclusion.has_effect(&relations)) {
-            match exclusion.without_effect(&relations) {
-                Ok(warning) => selected.warnings.push(warning),
-                Err(diagnostic) => diagnostics.push(diagnostic),
-            }
-        }
+    /// Returns an error for each name that no table has, for each named table that cannot be
+    /// served, and for each exclusion without a match.
+    pub(super) fn select(
+        &self,
+        mut relations: Vec<Relation>,
+        exclusions: &Exclusions,
+    ) -> Result<Selected, Vec<Diagnostic>> {
+        let (mut selected, mut diagnostics) = (Selected::default(), exclusion::apply(exclusions, &mut relations));
+        // A node can start before the first migration.
+        diagnostics.retain(|_| relations.iter().any(Relation::is_whole_table));
+        let unmatched = diagnostics.first().cloned();
         let places: Vec<Option<usize>> = self.named.iter().map(|name| find(&relations, name)).collect();
         let missing = self.named.iter().zip(&places).filter(|(_, place)| place.is_none());
         diagnostics.extend(missing.map(|(name, _)| unknown(&relations, name)));
-        for (place, mut relation) in relations.into_iter().enumerate() {
+        for (place, relation) in relations.into_iter().enumerate() {
             let is_named = places.contains(&Some(place));
             let is_included = relation.is_whole_table() && (self.is_all || self.schemas.contains(&relation.schema));
-            if !(is_named || is_included) || !self.leave_out(&mut relation, &mut selected.left_out) {
+            if !(is_named || is_included) || matches!(relation.exclusion, Some(ExclusionCause::Named(_))) {
                 continue;
             }
-            let obstacle = relation.obstacle();
-            selected.withheld.extend(obstacle.as_ref().and_then(|obstacle| WithheldTable::of(&relation, obstacle)));
+            let obstacle = relation.obstacle(is_named);
+            // An exclusion without a match may be meant for any table.
+            let reason = obstacle.as_ref().or(unmatched.as_ref());
+            selected.withheld.extend(reason.and_then(|reason| WithheldTable::of(&relation, reason)));
             match obstacle {
-                None => selected.tables.push(relation),
+                None => selected.tables.extend(unmatched.is_none().then_some(relation)),
                 Some(obstacle) if is_named => diagnostics.push(obstacle),
                 Some(obstacle) => selected.passed_over.push(obstacle),
             }
         }
-        if !diagnostics.is_empty() && self.left_out.is_none() {
+        if !diagnostics.is_empty() && !self.is_running {
             return Err(diagnostics);
         }
-        selected.warnings.extend(diagnostics);
+        selected.warnings = diagnostics;
         Ok(selected)
-    }
-
-    /// Marks the columns to leave out. Returns false if the whole table is left out.
-    fn leave_out(&self, relation: &mut Relation, left_out: &mut BTreeSet<Place>) -> bool {
-        let mut is_left_out = |number, is_named| {
-            // SQLite has no oids.
-            left_out.extend((is_named && relation.oid != 0).then_some((relation.oid, number)));
-            is_named || left_out.contains(&(relation.oid, number))
-        };
-        if is_left_out(0, self.excluded.iter().any(|exclusion| exclusion.has_table(relation))) {
-            return false;
-        }
-        let is_named = |name| self.excluded.iter().any(|exclusion| exclusion.has_column(relation, name));
-        let marks: Vec<bool> = relation.columns.iter().map(|it| is_left_out(it.number, is_named(&it.name))).collect();
-        for (column, is_left_out) in relation.columns.iter_mut().zip(marks) {
-            column.is_left_out |= is_left_out;
-        }
-        relation.may_hide_columns = self.excluded.iter().any(|exclusion| exclusion.may_have_column(relation));
-        // A misspelt name must not reveal its column. A renamed or dropped one has its place in `left_out`.
-        let is_misspelt = |exclusion: &Exclusion| {
-            let alone = std::slice::from_ref(&*relation);
-            !exclusion.has_effect(alone) && exclusion.without_effect(alone).is_err()
-        };
-        left_out.iter().any(|(oid, _)| *oid == relation.oid)
-            || self.left_out.is_none()
-            || !self.excluded.iter().any(is_misspelt)
     }
 }
 
@@ -257,11 +211,13 @@ mod tests {
     #[test]
     fn invalid_selections_are_refused() {
         assert_eq!(" , ".parse::<TableSelection>(), Err(SelectionError::Empty));
-        assert_eq!("all,users".parse::<TableSelection>(), Err(SelectionError::AllAmongOthers));
         assert_eq!("users(id)".parse::<TableSelection>(), Err(SelectionError::Columns("users(id)".into())));
         assert_eq!("-users".parse::<TableSelection>(), Err(SelectionError::Empty));
         for text in ["*.*", "a.b.*", "all,-a.b.*", "all,-a.b.c.d", "all,-"] {
-            assert!(matches!(text.parse::<TableSelection>(), Err(SelectionError::Pattern(_))), "{text}");
+            assert!(
+                matches!(text.parse::<TableSelection>(), Err(SelectionError::Pattern(_) | SelectionError::Schema(_))),
+                "{text}"
+            );
         }
         for text in ["order-items", "\"users", "a.b.c"] {
             let error = text.parse::<TableSelection>().expect_err(text);
@@ -277,7 +233,7 @@ mod tests {
         let select = |text: &str| {
             let selection: TableSelection = text.parse().expect(text);
             selection
-                .select(relations.clone())
+                .select(relations.clone(), &Exclusions::default())
                 .map(|selected| selected.tables.iter().map(|table| table.table_name().to_string()).collect::<Vec<_>>())
         };
         assert_eq!(select("users"), Ok(vec!["public.users".into()]));
@@ -298,9 +254,13 @@ mod tests {
         let mut keyless = relation("log", &[]);
         keyless.columns = vec![column("line", "text")];
         let relations = vec![relation("users", &["id"]), keyless];
-        let all = TableSelection::all().select(relations.clone()).expect("all");
+        let all = TableSelection::all().select(relations.clone(), &Exclusions::default()).expect("all");
         assert_eq!((all.tables.len(), all.passed_over.len()), (1, 1));
-        let diagnostics = "log".parse::<TableSelection>().expect("a name").select(relations).expect_err("no key");
+        let diagnostics = "log"
+            .parse::<TableSelection>()
+            .expect("a name")
+            .select(relations, &Exclusions::default())
+            .expect_err("no key");
         assert_eq!(diagnostics, all.passed_over);
         assert!(diagnostics[0].problem.contains("`public.log` has no primary key"), "{diagnostics:?}");
     }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `analyzer`, `schema` | get the query's tree, and the tables, views and functions that it names |
 //! | `function`, `body`, `types`, `safe` | what the result of a function or a cast depends on |
+//! | `exposure` | refuses a query that reads an excluded table or column |
 //! | `needs` | the privileges that a query needs; pure |
 //! | `tree`, `constant` | the format of a tree; pure |
 //! | `walk`, `term`, `operator`, `facts` | the uses of tables, and the conditions that select their rows; pure |
@@ -21,6 +22,7 @@ mod analyzer;
 mod body;
 mod constant;
 mod deriver;
+mod exposure;
 mod facts;
 mod function;
 mod kinds;

@@ -119,19 +119,6 @@ pub struct TableName {
 }
 
 impl TableName {
-    /// Reads names with commas or blanks between them.
-    ///
-    /// # Errors
-    /// When the text has anything else.
-    pub fn list(text: &str) -> Result<Vec<TableName>, InvalidationError> {
-        let (mut reader, mut names) = (InvalidationParser { text, rest: text.char_indices().peekable() }, Vec::new());
-        while reader.next_sign().is_some() {
-            names.push(reader.table()?);
-            reader.takes(',');
-        }
-        Ok(names)
-    }
-
     /// True if this name can mean the table `full`. A name without a schema matches every schema.
     pub fn may_be(&self, full: &TableName) -> bool {
         self.name == full.name && (self.schema.is_none() || self.schema == full.schema)

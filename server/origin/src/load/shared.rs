@@ -299,6 +299,7 @@ fn load_query(group: &GroupConfig) -> Result<LoadQuery, QueryError> {
         many,
         shape: group.as_,
         key: group.key.clone(),
+        refuses_secrets: group.is_of_table && group.load.starts_with("SELECT * "),
         has_columns: group.is_learned(),
         profile: group.profile.clone(),
     })

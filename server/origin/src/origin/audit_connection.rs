@@ -106,6 +106,7 @@ impl AuditConnection {
                     shape: Shape::String,
                     key,
                     has_columns: false,
+                    refuses_secrets: false,
                     profile: None,
                 };
                 session.use_settings(load.settings.as_ref());

@@ -7,6 +7,7 @@ use super::describe::{Signature, place_among};
 use super::many;
 use super::plan::{self, Load, Parameter, PostgresPlan, Wrapped};
 use super::session::PostgresSession;
+use crate::exclusions::secrets::looks_secret;
 use crate::session::{LoadQuery, LoadedColumn, ManyQuery, SessionError, SettingError};
 use crate::sql::placeholder::Query;
 
@@ -78,6 +79,10 @@ impl PostgresSession {
         let described = self.describe(&plan::for_one_key(query, &parameters)).await?;
         let columns = self.columns(&described).await?;
         refuse_unfit_columns(*shape, &columns)?;
+        if let Some(new) = columns.iter().find(|it| queries.refuses_secrets && looks_secret(&it.name, &it.type_name)) {
+            let problem = format!("the new column \"{}\" looks like a secret", new.name);
+            return Err(SessionError::unfit(problem, "--tables leaves it out in a few seconds"));
+        }
         let load = Load {
             shape: *shape,
             key: key.clone(),

@@ -129,7 +129,11 @@ async fn check_configured(config: &Config) -> Findings {
 
 /// The groups of `--tables`, or the reasons why there are none.
 async fn list_tables(config: &Config) -> (ServedTables, Vec<Diagnostic>) {
-    let Some((origin, selection)) = tables::wanted(config) else { return Default::default() };
+    // The exclusions get their traces, as at a start.
+    let _former = tables::saved(config).and_then(|file| file.read());
+    let Some((origin, selection)) = tables::wanted(config) else {
+        return (ServedTables::default(), tables::unmatched_exclusions(config).await);
+    };
     match serve_tables(origin, selection, &config.groups).await {
         Ok(served) => (served, Vec::new()),
         Err(error) => (ServedTables::default(), error.into_diagnostics()),

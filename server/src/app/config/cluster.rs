@@ -135,7 +135,7 @@ impl ClusterConfig {
             last_copy_wait: reader.value("last-copy-wait", parse::time),
             remove_after: reader.optional("remove-after", parse::time),
             allows_other_origin: reader.value("allow-other-origin", parse::switch),
-            tables: reader.optional("tables", |text| Ok(text.to_owned())),
+            tables: super::origin::compared_tables(reader),
             weight: reader.value("weight", parse::weight),
         };
         if let MinAcks::Exactly(acks) = config.min_acks

@@ -2,10 +2,11 @@
 //! change feed, and the groups and tables that are loaded from it.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use forebay_advisor::TableSelection;
 use forebay_origin::{Diagnostic, GroupConfig, GroupsFile, OriginConfig, read_groups_file};
-use forebay_origin::{QueriesConfig, TableName};
+use forebay_origin::{Exclusions, NamePattern, QueriesConfig};
 
 use super::kafka::read_kafka;
 use super::origin_url::{with_default_user, with_password_file, with_url_file};
@@ -62,17 +63,15 @@ pub(super) fn read_origin(reader: &mut SettingsReader<'_>) -> Option<OriginConfi
 }
 
 fn read_queries(reader: &mut SettingsReader<'_>, url: Option<String>, has_origin: bool) -> Option<QueriesConfig> {
-    // Joined again, because the environment's value was split at blanks, and a quoted name can contain blanks.
-    let names = reader.all("queries-exclude", parse::text).join(" ");
-    let excluded = TableName::list(&names).unwrap_or_else(|error| {
-        reader.refuse("queries-exclude", BadValue::new(error.to_string(), "write names such as sessions,audit.events"));
-        Vec::new()
-    });
     let is_open = reader.value("queries", parse::switch);
     if is_open && !has_origin {
         reader.refuse("queries", BadValue::new("no database is given for the queries", "give --origin postgres://…"));
     }
-    (is_open || reader.port_or_off("postgres-port").is_some()).then_some(QueriesConfig { url, excluded, is_open })
+    (is_open || reader.port_or_off("postgres-port").is_some()).then_some(QueriesConfig {
+        url,
+        exclusions: Arc::default(),
+        is_open,
+    })
 }
 
 /// The groups of the configuration file, then those of the groups file, and the warnings about
@@ -108,8 +107,12 @@ pub(super) fn read_groups(
     (groups, warnings)
 }
 
-/// The tables that are served. `forebay groups suggest` uses all tables unless some are named.
-pub(super) fn read_tables(reader: &mut SettingsReader<'_>, has_origin: bool) -> Option<TableSelection> {
+/// The tables that are served. `forebay groups suggest` uses all tables unless some are named. The
+/// origin gets the exclusions.
+pub(super) fn read_tables(
+    reader: &mut SettingsReader<'_>,
+    origin: Option<&mut OriginConfig>,
+) -> Option<TableSelection> {
     let is_suggestion = matches!(reader.command_line.task, Task::Groups(GroupsAction::Suggest(_)));
     // Joined again, because the environment's value was split at blanks, and a quoted name can
     // contain blanks.
@@ -119,8 +122,34 @@ pub(super) fn read_tables(reader: &mut SettingsReader<'_>, has_origin: bool) -> 
     } else {
         parse::tables(&names.join(" ")).map_err(|bad_value| reader.refuse("tables", bad_value)).ok()
     };
-    if !has_origin && tables.is_some() && reader.diagnostics.is_empty() {
+    let exclusions = Arc::new(read_exclusions(reader, tables.as_ref()));
+    if let Some(origin) = origin {
+        if let Some(queries) = &mut origin.queries {
+            queries.exclusions = Arc::clone(&exclusions);
+        }
+        origin.exclusions = exclusions;
+    } else if tables.is_some() && reader.diagnostics.is_empty() {
         reader.refuse("origin", BadValue::new("no database is given for the tables", "give --origin postgres://…"));
     }
     tables
+}
+
+/// The exclusions of `--tables` and of `--queries-exclude`, which are one set.
+fn read_exclusions(reader: &mut SettingsReader<'_>, tables: Option<&TableSelection>) -> Exclusions {
+    let names = reader.all("queries-exclude", parse::text).join(" ");
+    let of_queries = NamePattern::list(&names).unwrap_or_else(|error| {
+        let hint = "write names such as sessions,audit.*,users.email";
+        reader.refuse("queries-exclude", BadValue::new(error.to_string(), hint));
+        Vec::new()
+    });
+    let TableSelection { excluded, exposed, .. } = tables.cloned().unwrap_or_default();
+    Exclusions::new([excluded, of_queries].concat(), exposed)
+}
+
+/// The text of `--tables` that the members compare. It includes `--queries-exclude`, which also
+/// changes the served tables.
+pub(super) fn compared_tables(reader: &mut SettingsReader<'_>) -> Option<String> {
+    let tables = reader.optional("tables", parse::text)?;
+    let excluded = reader.all("queries-exclude", parse::text).join(" ");
+    Some(if excluded.is_empty() { tables } else { format!("{tables} without {excluded}") })
 }

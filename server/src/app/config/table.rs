@@ -403,7 +403,8 @@ static SETTINGS: &[Setting] = &[
         "NAMES",
         "",
         "Load keys such as users:42 from these tables, without a groups file: `all`, or names such as \
-         users,shop.*; a `-` leaves out tables or columns, as in all,-auth.*,-users.password",
+         users,shop.*; a `-` leaves out tables or columns, as in all,-auth.*,-users.email. Columns \
+         that look like secrets need a `+`, and tables with row-level security their name",
     )
     .repeating()
     .of_nodes(NO_LOADS),
@@ -446,7 +447,7 @@ static SETTINGS: &[Setting] = &[
         "queries-exclude",
         "TABLES",
         "",
-        "Cache no query that reads one of these tables, such as sessions,audit.events",
+        "Serve none of these tables and columns, such as sessions,audit.*,users.email: the same as a `-` in --tables",
     )
     .repeating()
     .of_nodes(NO_LOADS),

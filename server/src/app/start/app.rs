@@ -368,7 +368,7 @@ fn with_topics(core: Arc<Core>, config: &Config, origin: Option<Arc<Origin>>, op
         config.tables.clone(),
         config.withheld_tables.clone(),
         config.tables_log.clone(),
-        config.identity.data_dir.as_deref(),
+        super::tables::saved(config),
     );
     let cache = Arc::new(Cache::new(core.clone(), pubsub.clone(), Box::new(open.clone()), origin, groups));
     let upkeep = Arc::new(Upkeep::new(core.clone(), clients.clone(), pubsub.clone(), tracking.clone(), cache.clone()));

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use forebay_advisor::{ServedTables, TableSelection, TablesError, serve_tables};
+use forebay_advisor::{ServedTables, TableSelection, TablesError, match_exclusions, serve_tables};
 use forebay_origin::{Diagnostic, GroupConfig, OriginConfig};
 use tracing::warn;
 
@@ -29,10 +29,13 @@ pub async fn with_table_groups(config: &Config) -> Result<(Config, Option<Served
     if let Some(Diagnostic { place, problem, hint, .. }) = forgotten_groups(config) {
         warn!("{place}: {problem}: {hint}");
     }
-    let Some((origin, selection)) = wanted(config) else { return Ok((config.clone(), None)) };
-    let saved = config.identity.data_dir.as_ref().map(|directory| SavedTables::new(directory, selection));
+    let saved = saved(config).and_then(|file| file.read());
+    let Some((origin, selection)) = wanted(config) else {
+        let unmatched = unmatched_exclusions(config).await;
+        return if unmatched.is_empty() { Ok((config.clone(), None)) } else { Err(StartError::Diagnostics(unmatched)) };
+    };
     let served = wait_for_tables(origin, selection, &config.groups, saved).await?;
-    let tables = Some(selection.after(&served));
+    let tables = Some(selection.running());
     let tables_log = report_lines(&served).into_iter().map(|(_, line)| line).collect();
     let groups: Vec<GroupConfig> = config.groups.iter().chain(&served.groups).cloned().collect();
     Ok((
@@ -52,6 +55,23 @@ pub(crate) fn wanted(config: &Config) -> Option<(&OriginConfig, &TableSelection)
     config.origin.as_ref().zip(config.tables.as_ref())
 }
 
+/// The file with the tables and the exclusions of the last run.
+pub(crate) fn saved(config: &Config) -> Option<SavedTables> {
+    SavedTables::new(config.identity.data_dir.as_deref()?, config.tables.as_ref(), &config.origin.as_ref()?.exclusions)
+}
+
+/// The errors of the exclusions of a node without `--tables`. If the database does not answer, the
+/// feed leader checks them later, and learns no query meanwhile.
+pub(crate) async fn unmatched_exclusions(config: &Config) -> Vec<Diagnostic> {
+    let Some(origin) = config.origin.as_ref().filter(|origin| origin.exclusions.has_patterns()) else {
+        return Vec::new();
+    };
+    match match_exclusions(origin).await {
+        Ok(_) | Err(TablesError::Unreachable(_)) => Vec::new(),
+        Err(TablesError::Diagnostics(diagnostics)) => diagnostics,
+    }
+}
+
 /// A warning if the configuration has an origin, but no groups, `--tables` or `--queries`. The node
 /// then loads nothing until its cluster has groups.
 pub(crate) fn forgotten_groups(config: &Config) -> Option<Diagnostic> {
@@ -68,7 +88,7 @@ async fn wait_for_tables(
     origin: &OriginConfig,
     selection: &TableSelection,
     own: &[GroupConfig],
-    mut saved: Option<SavedTables>,
+    mut saved: Option<ServedTables>,
 ) -> Result<ServedTables, StartError> {
     let began = Instant::now();
     let mut is_reported = false;
@@ -76,7 +96,7 @@ async fn wait_for_tables(
         match serve_tables(origin, selection, own).await {
             Ok(served) => return Ok(served),
             Err(TablesError::Unreachable(diagnostic)) if began.elapsed() < DATABASE_WAIT => {
-                if let Some(saved) = saved.take().and_then(|file| file.read()) {
+                if let Some(saved) = saved.take() {
                     warn!(
                         "--tables serves the tables of the last run until the database answers: {}",
                         diagnostic.problem

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use forebay_advisor::GroupFindings;
 use forebay_cluster::NodeNumber;
-use forebay_cluster::state::{ClusterState, GroupsText};
+use forebay_cluster::state::{ClusterState, GroupsText, Subject};
 use forebay_origin::{Diagnostic, Feed, GroupConfig, Origin, parse_groups};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -33,6 +33,8 @@ pub struct Follower {
     file: String,
     /// For each feed, the text of the derived rules that the node uses.
     derived: [String; 3],
+    /// The text of the exclusions' traces that were taken last.
+    traces: String,
     /// The task in which the databases check the groups that were taken over last.
     check: JoinSet<()>,
     findings: Arc<Mutex<GroupFindings>>,
@@ -45,6 +47,7 @@ impl Follower {
             cache,
             taken: 0,
             derived: Default::default(),
+            traces: String::new(),
             check: JoinSet::new(),
             findings: Arc::default(),
         }
@@ -122,6 +125,11 @@ impl Follower {
     }
 
     async fn follow_tables(&mut self, state: &ClusterState) {
+        let traces = state.facts().get(Subject::Excluded).unwrap_or_default();
+        if let Some(origin) = self.cache.origin.as_ref().filter(|_| traces != self.traces) {
+            traces.clone_into(&mut self.traces);
+            tables::take_traces(&self.cache, origin, state).await;
+        }
         let Some(origin) = self.cache.origin.as_ref().filter(|_| self.cache.groups.tables.is_some()) else { return };
         if *self.cache.groups.announced.borrow() != tables::agreed(state) {
             self.cache.groups.announced.send_replace(tables::agreed(state).to_owned());

@@ -1,13 +1,15 @@
 //! Keeps the groups of `--tables` in the data directory. With them, a node starts while the database
 //! is down, and knows which keys are rows. It lists the tables again when the database answers.
+//! The file also has the traces of the exclusions, so that these outlast a renaming.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crc::{CRC_32_ISCSI, Crc};
 use forebay_advisor::{ServedTables, TableSelection, WithheldTable};
 use forebay_cluster::{Release, files};
-use forebay_origin::{GroupConfig, KeyTypes, parse_groups};
+use forebay_origin::{Exclusions, GroupConfig, KeyTypes, Traces, parse_groups};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -23,6 +25,7 @@ const CHECKSUM: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
 pub struct SavedTables {
     path: PathBuf,
     selection: String,
+    exclusions: Arc<Exclusions>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -31,6 +34,8 @@ struct Content {
     groups: Vec<SavedGroup>,
     #[serde(default)]
     withheld: Vec<WithheldTable>,
+    #[serde(default)]
+    traces: Traces,
 }
 
 /// A group, and the parts of it that TOML lacks.
@@ -43,17 +48,28 @@ struct SavedGroup {
 }
 
 impl SavedTables {
-    pub fn new(directory: &Path, selection: &TableSelection) -> SavedTables {
-        SavedTables { path: directory.join(FILE), selection: selection.signature() }
+    /// `None` without `--tables` and without exclusions.
+    pub fn new(
+        directory: &Path,
+        selection: Option<&TableSelection>,
+        exclusions: &Arc<Exclusions>,
+    ) -> Option<SavedTables> {
+        (selection.is_some() || exclusions.has_patterns()).then(|| SavedTables {
+            path: directory.join(FILE),
+            selection: selection.map(TableSelection::signature).unwrap_or_default() + &exclusions.signature(),
+            exclusions: Arc::clone(exclusions),
+        })
     }
 
-    /// `None` without a file for this selection, because another one may leave out a secret column.
+    /// Gives the exclusions their traces, and returns the tables. `None` without a file for this
+    /// selection, because another one may leave out a secret column.
     pub fn read(&self) -> Option<ServedTables> {
         let bytes = std::fs::read(&self.path).ok()?;
-        let Some((selection, tables)) = parse(&bytes) else {
+        let Some((selection, tables, traces)) = parse(&bytes) else {
             warn!(file = %self.path.display(), "the saved list of tables is damaged, so the node needs the database to start");
             return None;
         };
+        self.exclusions.remember(traces);
         (selection == self.selection).then_some(tables)
     }
 
@@ -69,6 +85,7 @@ impl SavedTables {
             selection: self.selection.clone(),
             groups: tables.iter().map(saved).collect(),
             withheld: withheld.clone(),
+            traces: self.exclusions.traces(),
         };
         let (json, path) = (serde_json::to_string(&content).unwrap_or_default(), self.path.clone());
         let text = format!("{} {:08x}\n{json}", Release::current(), CHECKSUM.checksum(json.as_bytes()));
@@ -79,13 +96,13 @@ impl SavedTables {
     }
 }
 
-fn parse(bytes: &[u8]) -> Option<(String, ServedTables)> {
+fn parse(bytes: &[u8]) -> Option<(String, ServedTables, Traces)> {
     let (head, json) = str::from_utf8(bytes).ok()?.split_once('\n')?;
     let is_intact = head.ends_with(&format!(" {:08x}", CHECKSUM.checksum(json.as_bytes())));
-    let Content { selection, groups, withheld } = serde_json::from_str(json).ok().filter(|_| is_intact)?;
+    let Content { selection, groups, withheld, traces } = serde_json::from_str(json).ok().filter(|_| is_intact)?;
     let group = |SavedGroup { toml, is_secured, key_types, qualified_load }| {
         let group = parse_groups(&toml, FILE).ok()?.pop()?;
         Some(GroupConfig { is_of_table: true, is_secured, key_types, qualified_load, ..group })
     };
-    Some((selection, ServedTables::of(groups.into_iter().map(group).collect::<Option<_>>()?, withheld)))
+    Some((selection, ServedTables::of(groups.into_iter().map(group).collect::<Option<_>>()?, withheld), traces))
 }

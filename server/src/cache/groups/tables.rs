@@ -1,4 +1,4 @@
-//! Keeps the groups of `--tables` up to date.
+//! Keeps the groups of `--tables`, and the traces of the exclusions, up to date.
 //!
 //! Only the feed leader watches the catalog. When it has changed, the feed leader lists the tables
 //! again, and uses their groups. Then it announces a hash of each group, and the other nodes list the
@@ -16,8 +16,9 @@ use crc::{CRC_64_XZ, Crc};
 use forebay_advisor::{Following, ServedTables};
 use forebay_cluster::state::{ClusterState, StateChange, Subject};
 use forebay_feed::{FeedPosition, FeedState};
-use forebay_origin::{Diagnostic, Feed, GroupConfig, Origin, Reads};
+use forebay_origin::{Diagnostic, Feed, GroupConfig, Origin, Reads, Traces};
 use futures_util::FutureExt;
+use futures_util::future::OptionFuture;
 use tracing::{info, warn};
 
 use super::Sources;
@@ -48,7 +49,9 @@ pub(super) fn agreed(state: &ClusterState) -> &str {
 /// Announces each change of the tables, as long as this node is the feed leader.
 pub async fn watch(driver: &CacheDriver) -> Infallible {
     let cache = &driver.cache;
-    let Some(origin) = cache.origin.as_ref().filter(|_| cache.groups.tables.is_some()) else {
+    let Some(origin) =
+        cache.origin.as_ref().filter(|it| cache.groups.tables.is_some() || it.config().exclusions.has_patterns())
+    else {
         return std::future::pending().await;
     };
     let (mut watch, mut listed, mut last_diagnostic) =
@@ -87,7 +90,7 @@ pub async fn watch(driver: &CacheDriver) -> Infallible {
             // The listing's login waits for a `DROP DATABASE`, which would wait for this session.
             watch.disconnect();
             let Some(served) = list_or_warn(driver, origin, None, &mut last_diagnostic).await else { continue };
-            if !announce(cache).await {
+            if !announce(cache, origin).await {
                 continue;
             }
             listed = Some((served.version.unwrap_or(version), groups));
@@ -102,10 +105,25 @@ fn end_of_log(cache: &Cache) -> Option<FeedPosition> {
     (status.state == FeedState::Following).then_some(status.read)
 }
 
-async fn announce(cache: &Cache) -> bool {
+async fn announce(cache: &Cache, origin: &Origin) -> bool {
     let (Some(member), text) = (cache.core.member(), announcement(cache).await) else { return true };
-    let is_known = text == agreed(&member.membership.state().borrow());
-    is_known || member.membership.propose(StateChange::record([Subject::Tables.fact(text)])).await.is_ok()
+    let (state, traces) = (member.state(), origin.config().exclusions.traces());
+    let tables = (cache.groups.tables.is_some() && text != agreed(&state)).then(|| Subject::Tables.fact(text));
+    let traces = (traces != agreed_traces(&state)).then(|| serde_json::to_string(&traces).unwrap_or_default());
+    let facts = Vec::from_iter(tables.into_iter().chain(traces.map(|text| Subject::Excluded.fact(text))));
+    facts.is_empty() || member.membership.propose(StateChange::record(facts)).await.is_ok()
+}
+
+fn agreed_traces(state: &ClusterState) -> Traces {
+    serde_json::from_str(state.facts().get(Subject::Excluded).unwrap_or_default()).unwrap_or_default()
+}
+
+/// Takes over the cluster's traces of the exclusions. If any is new, the node checks its tables again.
+pub(super) async fn take_traces(cache: &Cache, origin: &Origin, state: &ClusterState) {
+    if origin.config().exclusions.remember(agreed_traces(state)) {
+        save(cache).await;
+        cache.groups.announced.send_modify(|_| {});
+    }
 }
 
 /// The hashes of this node's groups of tables, and of the tables that it withholds. The text is never
@@ -152,7 +170,7 @@ async fn list_or_warn(
     let listed = list(driver, origin, announced).await;
     let diagnostic = listed.as_ref().err().and_then(|diagnostics| diagnostics.first().cloned());
     if let Some(diagnostic) = diagnostic.as_ref().filter(|_| diagnostic != *last_diagnostic) {
-        warn!("the groups of --tables stay as they are for now: {}", diagnostic.as_log_line());
+        warn!("the tables and their exclusions stay as they are for now: {}", diagnostic.as_log_line());
     }
     *last_diagnostic = diagnostic;
     listed.ok()
@@ -160,18 +178,27 @@ async fn list_or_warn(
 
 async fn list(driver: &CacheDriver, origin: &Origin, announced: Option<&str>) -> Result<ServedTables, Vec<Diagnostic>> {
     let cache = &driver.cache;
-    let Some(selection) = &cache.groups.tables else { return Ok(ServedTables::default()) };
-    let mut selection = selection.lock().await;
+    let selection = OptionFuture::from(cache.groups.tables.as_ref().map(|selection| selection.lock())).await;
+    let traces = origin.config().exclusions.traces();
     let own = cache.groups.sources.lock().await.own.clone();
+    let listing = match &selection {
+        Some(selection) => forebay_advisor::serve_tables(origin.config(), selection, &own),
+        None => forebay_advisor::match_exclusions(origin.config()),
+    };
     let served = tokio::select! {
-        served = forebay_advisor::serve_tables(origin.config(), &selection, &own) => {
+        served = listing => {
             served.map_err(|error| error.into_diagnostics())?
         }
         () = origin.await_pause().then(|()| tokio::time::sleep(PAUSED_LISTING_TIMEOUT)) => {
             return Err(vec![Diagnostic::unplaced("tables", "the listing takes too long for paused feeds", "")]);
         }
     };
-    *selection = selection.after(&served);
+    if traces != origin.config().exclusions.traces() {
+        save(cache).await;
+    }
+    if selection.is_none() {
+        return Ok(served);
+    }
     if announced.is_none() {
         let keys = |group: &GroupConfig| (group.key.to_string(), group.key_types.clone());
         let known: HashMap<_, _> =

@@ -201,6 +201,9 @@ impl Learner<'_> {
         if self.origin.feeds_paused().load(Relaxed) {
             return Err("the change feeds are paused".to_owned());
         }
+        if let Some(pattern) = self.origin.config().exclusions.unmatched().first() {
+            return Err(format!("the exclusion `{pattern}` has matched no table or column yet, so it may be misspelt"));
+        }
         let (began, surveys_before) = (Instant::now(), self.catalog_read_time());
         self.origin.check_login_of_queries().await.map_err(|error| error.to_string())?;
         let (feed, mut admitted) = (self.feed().await?, Vec::new());

@@ -2,6 +2,7 @@
 
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::learned::Answer;
+use forebay_redis_tests::port::Stage;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 
@@ -65,6 +66,43 @@ fn no_part_of_a_refused_text_is_run() {
     let traces = "SELECT is_called, (SELECT count(*) FROM users), to_regclass('copied') IS NULL FROM runs";
     assert_eq!(store.database.sql(traces), "f|3|t");
     assert_eq!((store.figure("loads"), store.client.command("FOREBAY.SYNC")), (0, Reply::ok()));
+}
+
+#[test]
+fn the_exclusions_of_tables_and_secrets_hold_for_queries_but_the_port_goes_by_privileges() {
+    let database = Database::start(&format!(
+        "{SCHEMA} ALTER TABLE users ADD password text DEFAULT 'hunter2';
+         CREATE VIEW squads AS SELECT id, team AS squad FROM users; CREATE VIEW names AS SELECT id, name FROM users;
+         CREATE VIEW audit AS SELECT id FROM users; CREATE TABLE notes (id int PRIMARY KEY);
+         ALTER TABLE notes ENABLE ROW LEVEL SECURITY;
+         CREATE TABLE events (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE events_1 PARTITION OF events DEFAULT"
+    ));
+    let args = ["--queries", "--tables", "all,-users.team,-events_1", "--queries-exclude", "teams,audit"];
+    let stage = Stage::at(database, &args);
+    let mut client = stage.node.connect();
+    let refused = [
+        ("SELECT password FROM users", "looks like a secret"),
+        ("SELECT row_to_json(u) FROM users u", "looks like a secret"),
+        ("SELECT id FROM users WHERE team = 1", "exclusion users.team"),
+        ("SELECT squad FROM squads", "exclusion users.team"),
+        ("SELECT id FROM audit", "exclusion audit"),
+        ("SELECT id FROM events", "exclusion events_1"),
+        ("SELECT id FROM notes", "row-level security"),
+    ];
+    for ((sql, words), answer) in refused.iter().zip(client.learn(&refused.map(|(sql, _)| (sql, "[]")))) {
+        assert!(answer.refusal().is_some_and(|reason| reason.contains(words)), "{sql}: {answer:?}");
+    }
+    assert_eq!(client.await_rows("SELECT name FROM names WHERE id = $1", ONE), r#"[["Ann"]]"#);
+    assert_eq!(client.command("GET teams:1"), Reply::NilBulk);
+
+    stage.database.sql("ALTER TABLE teams RENAME TO clubs");
+    assert!(client.await_refusal("SELECT name FROM clubs", "[]").contains("exclusion teams"));
+    stage.learn_at_first_sight();
+    let mut application = stage.port.connect();
+    assert!(
+        stage.port.await_hit(&mut application, "SELECT password FROM users WHERE id = 1").text().contains("hunter2")
+    );
+    stage.port.assert_relayed(&mut application, "SELECT team FROM users WHERE id = 1");
 }
 
 #[test]

@@ -5,16 +5,18 @@
 //! the session as it was, because a pooler may share it.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_origin::internals::{
     Catalog, Query, SessionError, Spelling, USE_OWN_PATH, USE_PATH_OF_LOADS, is_checked_for_time, place_among,
 };
-use forebay_origin::{GroupConfig, Profile};
+use forebay_origin::{Exclusions, GroupConfig, Profile};
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
 
 use super::body::Names;
+use super::exposure::ExposureCheck;
 use super::needs;
 use super::rules::Analysis;
 use super::schema::{COLLATIONS, Schema};
@@ -35,6 +37,8 @@ pub struct QueryAnalyzer {
     session: Catalog,
     /// By the result of [`use_path`], on which the bodies of functions depend.
     schemas: HashMap<String, Schema>,
+    /// `None` for queries that the user has written.
+    exposure: Option<ExposureCheck>,
 }
 
 /// The type of a parameter. For an array, `name` and `is_enum` describe its elements.
@@ -50,7 +54,16 @@ struct ParameterType {
 
 impl QueryAnalyzer {
     pub async fn connect(url: &str) -> Result<QueryAnalyzer, SessionError> {
-        Ok(QueryAnalyzer { session: Catalog::connect(url, TIME_LIMIT).await?.with(SETTINGS), schemas: HashMap::new() })
+        Ok(QueryAnalyzer {
+            session: Catalog::connect(url, TIME_LIMIT).await?.with(SETTINGS),
+            schemas: HashMap::new(),
+            exposure: None,
+        })
+    }
+
+    /// From now on, refuses the queries that read a part of the `exclusions`.
+    pub fn exclude(&mut self, exclusions: &Arc<Exclusions>) {
+        self.exposure = Some(ExposureCheck::new(Arc::clone(exclusions)));
     }
 
     pub async fn close(self) {
@@ -115,6 +128,9 @@ impl QueryAnalyzer {
         };
         if has_profile {
             walked.needs = needs::of(&group.load, &parsed.tree, schema);
+        }
+        if let Some(exposure) = &mut self.exposure {
+            exposure.check(&mut self.session, &walked, has_profile).await?;
         }
         Ok(walked)
     }

@@ -153,6 +153,9 @@ impl Deriver {
 
     async fn derive_at(&mut self, url: &str, groups: &[(&GroupConfig, u64)]) {
         let mut analyzer = QueryAnalyzer::connect(url).await;
+        if let Some(analyzer) = analyzer.as_mut().ok().filter(|_| groups.iter().any(|(group, _)| group.is_learned())) {
+            analyzer.exclude(&self.queries.exclusions);
+        }
         for (group, sum) in groups {
             if !self.has_time_for(group) {
                 break;
@@ -188,12 +191,10 @@ impl Deriver {
             return Some(format!("Forebay's login may not read {table}"));
         }
         let tables = || walked.uses.iter().flat_map(|usage| &usage.tables);
-        let excluded = self.queries.excluded.iter().find(|named| tables().any(|table| table.is_within(named)));
         let count = BTreeSet::from_iter(tables().map(|table| table.full_name())).len();
-        Some(match (walked.blind_spots.first(), walked.of_session.first(), excluded) {
-            (Some(spot), ..) => format!("it uses {spot}, which no feed follows"),
-            (_, Some(cause), _) => format!("its result depends on the role or the session, because of {cause}"),
-            (.., Some(table)) => format!("it reads {table}, which --queries-exclude names"),
+        Some(match (walked.blind_spots.first(), walked.of_session.first()) {
+            (Some(spot), _) => format!("it uses {spot}, which no feed follows"),
+            (_, Some(cause)) => format!("its result depends on the role or the session, because of {cause}"),
             _ if walked.has_unlike_list => "it compares a list of parameters with a column of another type".to_owned(),
             _ if count == 0 => "it reads no table".to_owned(),
             _ if count > MAX_TABLES_OF_QUERY => format!("it reads more than {MAX_TABLES_OF_QUERY} tables"),

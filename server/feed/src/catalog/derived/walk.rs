@@ -51,6 +51,8 @@ const NAME: u32 = 19;
 #[derive(Debug, Default)]
 pub(super) struct Walked {
     pub(super) uses: Vec<Use>,
+    /// The oids of the views that the query reads.
+    pub(super) views: BTreeSet<u32>,
     pub(super) facts: Facts,
     /// The parts of the query whose changes no feed reports.
     pub(super) blind_spots: BTreeSet<String>,
@@ -71,6 +73,7 @@ pub(super) struct Walked {
 /// One place at which a query reads a table.
 #[derive(Debug, Default)]
 pub(super) struct Use {
+    pub(super) oid: u32,
     /// The table, followed by the tables that inherit from it.
     pub(super) tables: Vec<Arc<Relation>>,
     /// The columns that the query reads. `None` for the whole row.
@@ -314,7 +317,8 @@ impl<'t> Walk<'t> {
 
     fn relation(&mut self, entry: &'t Tree) -> Source {
         let schema = self.schema;
-        let Some(relation) = entry.number("relid").and_then(|oid| schema.relations.get(&oid)) else {
+        let Some((&oid, relation)) = entry.number("relid").and_then(|oid: u32| schema.relations.get_key_value(&oid))
+        else {
             return Source::Columns(self.fail("one of its tables was dropped"));
         };
         if relation.is_forbidden && self.roles.0 == self.roles.1 {
@@ -325,6 +329,7 @@ impl<'t> Walk<'t> {
             self.found.blind_spots.insert(format!("the sample of {}", relation.full_name()));
         }
         if let Some(query) = relation.query.as_ref().and_then(|queries| queries.items().first()) {
+            self.found.views.insert(oid);
             let (session, outside) = self.roles;
             self.roles.1 = relation.reads_as.unwrap_or(session);
             let columns = self.within(0, |walk| walk.query(query, Narrowed::default()));
@@ -341,7 +346,7 @@ impl<'t> Walk<'t> {
         let (usage, is_secured) = (self.found.uses.len(), relation.secured_for.contains(&self.roles.1));
         self.steps += 1;
         let (read, is_in_function) = (Some(BTreeSet::new()), !self.calls.is_empty());
-        self.found.uses.push(Use { tables, read, is_secured, is_in_function, ..Use::default() });
+        self.found.uses.push(Use { oid, tables, read, is_secured, is_in_function, ..Use::default() });
         if !relation.secured_for.is_empty() {
             self.found.of_session.insert(format!("the row-level security of {}", relation.full_name()));
         }
