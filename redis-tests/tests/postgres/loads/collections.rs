@@ -42,6 +42,7 @@ invalidated_by = ["tags(product)"]
 [[group]]
 name = "recent"
 key = "recent:{customer}"
+read_only = false
 load = "SELECT thing FROM orders WHERE customer = $1 ORDER BY id DESC LIMIT 5"
 as = "list"
 invalidated_by = ["orders(customer)"]

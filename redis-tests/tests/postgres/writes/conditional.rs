@@ -23,6 +23,7 @@ const GROUPS: &str = r#"
 [[group]]
 name = "cached"
 key = "cached:{id}"
+read_only = false
 load = "SELECT name FROM items WHERE id = $1"
 as = "string"
 

@@ -204,7 +204,7 @@ fn expiry_times_do_not_change_the_database() {
 fn columns_of_a_row_cannot_expire() {
     let database = Database::start(SCHEMA);
     let only_loaded = "[[group]]\nname = 'row'\nkey = 'row:{id}'\nload = 'SELECT * FROM products WHERE id = $1'\n\
-                       as = 'hash'\nttl = '1h'";
+                       as = 'hash'\nttl = '1h'\nread_only = false";
     let server = start(&database, &format!("{GROUPS}\n{only_loaded}"), &[]);
     let mut client = server.connect();
     for key in ["product:1", "row:1"] {
