@@ -79,7 +79,7 @@ fn an_outdated_member_that_is_down_prevents_a_rolling_upgrade_but_not_a_restart_
 }
 
 #[test]
-fn an_outdated_frontend_forwards_nothing_even_before_the_upgrade_is_finished() {
+fn an_outdated_frontend_is_refused_and_is_no_way_around_a_new_rule() {
     let mut cluster = start_outdated();
     let frontend = cluster.prepare_frontend(&[0, 1]);
     cluster.frontends[frontend].set_program(&release_binary(RELEASE_0_14));
@@ -90,11 +90,12 @@ fn an_outdated_frontend_forwards_nothing_even_before_the_upgrade_is_finished() {
     restart_all(&mut cluster.nodes, &forebay_binary());
     cluster.await_settled();
     cluster.frontends[frontend].await_words(&["uses format 0.15", "this frontend has version 0.14"]);
-    assert!(eventually(TIMEOUT, || client.command("GET k").is_error("CLUSTERDOWN")));
+    assert_eq!(cluster.nodes[0].connect().command("ACL SETUSER default -get"), Reply::ok());
+    assert!(client.command("GET k").is_error("CLUSTERDOWN"));
 }
 
 fn start_outdated() -> Cluster {
-    let mut cluster = Cluster::prepare(ClusterOptions::default());
+    let mut cluster = Cluster::prepare(ClusterOptions::with("--last-copy-wait 0s"));
     for node in &mut cluster.nodes {
         node.set_program(&release_binary(RELEASE_0_14));
         node.start();

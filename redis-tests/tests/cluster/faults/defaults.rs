@@ -1,17 +1,18 @@
 //! A cluster with default settings loses no acknowledged write.
 
-use forebay_redis_tests::cluster::node::NodeProcess;
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::reply::Reply;
 
 #[test]
 fn a_write_waits_for_a_replica_and_a_load_does_not() {
     let database = Database::start("CREATE TABLE users (id int PRIMARY KEY); INSERT INTO users VALUES (1)");
-    let args = ["--origin", &database.url(), "--tables", "all", "--node-timeout", "20s"].map(str::to_owned).into();
+    let args = ["--origin", &database.url(), "--tables", "all", "--node-timeout", "3s"].map(str::to_owned).into();
     let cluster = Cluster::start(ClusterOptions { args, ..ClusterOptions::with_defaults() });
     let owner = cluster.owner_of("users:1");
-    let mut client = cluster.nodes[owner].connect();
+    let mut client = Connection::open_within(cluster.nodes[owner].address(), TIMEOUT).unwrap();
     client.await_reply("FOREBAY.SYNC", &Reply::ok());
     for replica in cluster.others(owner) {
         cluster.nodes[replica].pause();
