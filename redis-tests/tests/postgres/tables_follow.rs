@@ -273,3 +273,18 @@ fn the_entry_that_a_hint_proposes_is_toml() {
     let (_, output) = run(&["check", "--origin", &database.url(), "--tables", "all"]);
     assert!(output.contains(r#"write "public.\"RateLimit\"" without"#), "{output}");
 }
+
+#[test]
+fn rows_expire_if_no_feed_can_follow_their_policy() {
+    let database = Database::start(&format!(
+        "{SHOP} CREATE TABLE offers (id int PRIMARY KEY, ends timestamptz); \
+         ALTER TABLE offers ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+         CREATE POLICY running ON offers USING (ends > now())"
+    ));
+    database.sql("INSERT INTO offers VALUES (1, 'infinity')");
+    let (_server, mut client) = start(&as_app(&database), "offers", false);
+    client.await_reply(SYNC, &Reply::ok());
+    assert!(client.command("GET offers:1").words().contains("infinity"));
+    let ttl = client.command("PTTL offers:1");
+    assert!(matches!(ttl, Reply::Integer(1..=6_000)), "{ttl}");
+}

@@ -74,11 +74,18 @@ pub(super) async fn follow_policies(
         if examined.diagnostics.is_empty() || examined.is_unfinished {
             table.has_blind_spots = examined.advice.iter().any(is_blind_spot);
             [table.group] = auto;
+            if table.has_blind_spots {
+                limit_lifetime(&mut table.group);
+            }
             continue;
         }
+        limit_lifetime(&mut table.group);
         warnings.extend(examined.diagnostics.into_iter().map(|diagnostic| {
-            let problem =
-                format!("the policies of `{}` are not followed: {}", table.relation.table_name(), diagnostic.problem);
+            let problem = format!(
+                "the policies of `{}` are not followed, so its entries expire after {UNFOLLOWED_TTL:?}: {}",
+                table.relation.table_name(),
+                diagnostic.problem
+            );
             Diagnostic::unplaced(PLACE, problem, diagnostic.hint)
         }));
     }
@@ -110,8 +117,12 @@ fn follow(group: &mut GroupConfig, feed: Option<Feed>) {
     group.feed = feed.filter(|feed| *feed != Feed::Wal);
     if feed.is_none() {
         group.invalidated_by.clear();
-        (group.ttl, group.absent_ttl) = (Some(UNFOLLOWED_TTL), Some(UNFOLLOWED_TTL));
+        limit_lifetime(group);
     }
+}
+
+fn limit_lifetime(group: &mut GroupConfig) {
+    (group.ttl, group.absent_ttl) = (Some(UNFOLLOWED_TTL), Some(UNFOLLOWED_TTL));
 }
 
 struct FeedChooser<'c> {
