@@ -224,7 +224,7 @@ fn applied_groups_survive_the_death_of_all_nodes() {
     let origin = OriginDatabase::start(&options);
     let mut cluster = Cluster::start(ClusterOptions::default().in_front_of(&origin.database.url(), ""));
     let file = cluster.nodes[0].data().with_file_name("groups.toml");
-    fs::write(&file, GROUPS).expect("the file is written");
+    fs::write(&file, forebay_redis_tests::groups::followed_only_on_request(GROUPS)).expect("the file is written");
     let path = file.display().to_string();
     cluster.forebay(0, &["groups", "apply", &path]).unwrap_or_else(|words| panic!("apply: {words}"));
     let reads =

@@ -16,6 +16,7 @@ name = "thing"
 key = "thing:{id}"
 load = "SELECT name FROM things WHERE id = $1"
 as = "string"
+invalidated_by = []
 ttl = "1h"
 "#;
 

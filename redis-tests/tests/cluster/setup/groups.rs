@@ -8,6 +8,7 @@ use std::thread;
 use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::groups::followed_only_on_request;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 
@@ -315,7 +316,7 @@ fn apply(cluster: &mut Cluster, node: usize, text: &str) -> Result<String, Strin
 
 fn write(cluster: &Cluster, text: &str) -> String {
     let file = cluster.nodes[0].data().with_file_name("groups.toml");
-    fs::write(&file, text).expect("the file is written");
+    fs::write(&file, followed_only_on_request(text)).expect("the file is written");
     file.display().to_string()
 }
 

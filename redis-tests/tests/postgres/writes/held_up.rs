@@ -23,6 +23,7 @@ name = "note"
 key = "note:{id}"
 load = "SELECT body FROM notes WHERE id = $1"
 as = "string"
+invalidated_by = []
 write = "behind"
 save = "INSERT INTO notes VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET body = excluded.body"
 remove = "DELETE FROM notes WHERE id = $1"
@@ -32,6 +33,7 @@ name = "user"
 key = "user:{id}"
 load = "SELECT name FROM users WHERE id = $1"
 as = "hash"
+invalidated_by = []
 write = "behind"
 save = "UPDATE users SET name = coalesce($2::jsonb ->> 'name', name) WHERE id = $1"
 "#;
