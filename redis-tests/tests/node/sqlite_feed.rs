@@ -97,6 +97,22 @@ fn migrations_succeed_and_leave_no_old_value() {
 }
 
 #[test]
+fn a_list_is_completed_and_a_group_without_one_is_followed() {
+    let shop = Shop::new();
+    sqlite(&shop.file, "CREATE TABLE bans (id INTEGER PRIMARY KEY)");
+    let listed = groups(&[("allowed:{id}", "id = $1 AND id NOT IN (SELECT id FROM bans)", "['users(id)']")]);
+    let plain =
+        "[[group]]\nname = 'plain'\nkey = 'user:{id}'\nload = 'SELECT name FROM users WHERE id = $1'\nas = 'string'\n";
+    let options = ForebayOptions { config: Some(listed + plain), ..ForebayOptions::in_front_of(&shop.url(), "") };
+    let node = Forebay::start(options).unwrap_or_else(|error| panic!("{error}"));
+    node.await_feed("notify");
+    let mut client = node.connect();
+    client.await_reply(SYNC, &Reply::ok());
+    shop.assert_change(&mut client, "INSERT INTO bans VALUES (1)", "allowed:1", "");
+    shop.assert_change(&mut client, "UPDATE users SET name = 'Eva' WHERE id = 1", "user:1", "Eva");
+}
+
+#[test]
 fn feed_and_loads_move_to_a_replaced_file() {
     let (shop, other) = (Shop::new(), Shop::new());
     let link = Shop { file: shop.file.with_file_name("current.db"), ..Shop::new() };

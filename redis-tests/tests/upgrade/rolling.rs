@@ -170,6 +170,39 @@ fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
     }
 }
 
+/// Nodes of the last release would neither follow such a group nor keep a group's consent to writes.
+#[test]
+#[ignore = "long: run it by make test-upgrade"]
+fn defaults_that_the_last_release_cannot_follow_begin_when_the_upgrade_is_finished() {
+    let database =
+        Database::start("CREATE TABLE counters (id int PRIMARY KEY, count int); INSERT INTO counters VALUES (1, 0)");
+    let groups = "[[group]]\nname = 'counter'\nkey = 'counter:{id}'\nload = 'SELECT count FROM counters WHERE id = $1'\nas = 'string'\n";
+    let options = ClusterOptions::with_defaults().in_front_of(&database.url(), "");
+    let mut cluster = prepare(ClusterOptions { config: Some(groups.to_owned()), ..options });
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
+    cluster.await_settled();
+    for node in 0..cluster.nodes.len() {
+        replace(&mut cluster.nodes[node], &forebay_binary());
+        cluster.await_settled();
+        let mut client = cluster.nodes[node].connect();
+        assert_eq!(
+            [client.command("GET counter:1"), client.command("SET counter:2 own")],
+            [Reply::bulk("0"), Reply::ok()]
+        );
+    }
+    assert_eq!(database.sql("SELECT count(*) FROM pg_publication"), "0");
+    let trouble = || cluster.nodes[0].page("/api/console/overview");
+    assert!(eventually(TIMEOUT, || trouble().contains("until the upgrade is finished")), "{}", trouble());
+
+    database.sql("UPDATE counters SET count = 1");
+    cluster.command(0, &["finish-upgrade"]).expect("all nodes are upgraded");
+    for node in &cluster.nodes {
+        database.await_same_values(&mut node.connect(), "SELECT 'counter:' || id, count FROM counters");
+        assert!(eventually(TIMEOUT, || node.connect().command("SET counter:2 own").is_error("")));
+        database.sql("UPDATE counters SET count = count + 1");
+    }
+}
+
 /// When the nodes are killed, their journals contain acknowledged writes that the database does not
 /// have yet.
 #[test]
