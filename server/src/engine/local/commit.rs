@@ -99,14 +99,16 @@ impl Engine {
 }
 
 /// As [`await_declared_keys`], after a run without changes. A loaded entry is not lost with its owner,
-/// so its reader waits for no replica.
+/// so its reader waits for no acknowledgement.
 #[inline]
 fn await_read_keys(member: &LocalMember, session: &mut Session, request: &Request<'_>, keyspace: &mut Keyspace<'_>) {
     if request.command.spec.flags.contains(Flags::ON_ALL_REPLICAS) {
         return await_declared_keys(member, session, request);
     }
     for key in request.keys.unwrap_or_default() {
-        if !member.replication.is_known_safe(key.slot()) && keyspace.filled_by(key).is_none() {
+        if member.replication.is_known_safe(key.slot()) || keyspace.filled_by(key).is_some() {
+            session.await_older_copies(member, key);
+        } else {
             session.await_earlier_changes(member, std::slice::from_ref(key), false);
         }
     }
