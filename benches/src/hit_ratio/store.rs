@@ -7,6 +7,8 @@ use super::{Cache, mix};
 /// Requests per millisecond of the simulated clock.
 const PACE: u64 = 20;
 const START: i64 = 1_000_000_000;
+/// The deadline of all keys, because the default policy evicts no key without one.
+const LATER: i64 = 2 * START;
 /// The approximate number of entries in each shard of a small cache. A shard is a part of the store
 /// with its own lock, and chooses which of its own entries it evicts. It needs enough entries to
 /// choose from, so a small cache is divided into fewer shards than the store of a node.
@@ -47,7 +49,7 @@ impl Cache for RealStore {
             };
             self.entries -= self.store.evict_step(now, EVICTIONS, &mut random).evicted;
         }
-        self.store.lock(slot, now).set_string(&key, b"v", Expiry::None);
+        self.store.lock(slot, now).set_string(&key, b"v", Expiry::At(LATER));
         self.entries += 1;
         false
     }

@@ -92,6 +92,9 @@ fn an_outdated_frontend_is_refused_and_is_no_way_around_a_new_rule() {
     cluster.frontends[frontend].await_words(&["uses format 0.15", "this frontend has version 0.14"]);
     assert_eq!(cluster.nodes[0].connect().command("ACL SETUSER default -get"), Reply::ok());
     assert!(client.command("GET k").is_error("CLUSTERDOWN"));
+
+    // The level has risen to that of the last release, so its nodes are admitted.
+    replace(&mut cluster.nodes[0], &old_forebay_binary());
 }
 
 fn start_outdated() -> Cluster {

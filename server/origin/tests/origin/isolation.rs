@@ -180,8 +180,8 @@ async fn a_slow_key_holds_up_no_other_key_and_stays_out_of_later_batches() {
 #[tokio::test]
 async fn a_batch_that_is_slow_for_all_keys_alike_is_answered_and_stays_one_batch() {
     let postgres = shop::postgres().await;
-    // The subquery runs once for each statement, and for longer than a quarter of the load timeout.
-    let query = "SELECT name || (SELECT pg_sleep(1.5)) FROM products WHERE id = $1";
+    // The function runs once for each statement, and for longer than a quarter of the load timeout.
+    let query = "SELECT name FROM products, pg_sleep(1.5) WHERE id = $1";
     let config = OriginConfig { load_timeout: Duration::from_secs(5), ..shop::config(&postgres) };
     let origin = shop::origin(config, vec![group("name", "name:{id}", query, "string")]).await;
     for round in 1..=2 {

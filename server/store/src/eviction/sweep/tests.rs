@@ -6,7 +6,14 @@ const NOW: UnixMillis = 1_000_000_000;
 const SLOT: u16 = 7;
 
 fn one_shard() -> Store {
-    Store::new(StoreConfig { shards: 1, ..StoreConfig::default() })
+    with_shards(1)
+}
+
+/// A store that may evict any key.
+fn with_shards(shards: usize) -> Store {
+    let store = Store::new(StoreConfig { shards, ..StoreConfig::default() });
+    store.settings().set_policy(EvictionPolicy::AllKeysLrfu);
+    store
 }
 
 fn set(store: &Store, db: u16, number: u64, now: UnixMillis) {
@@ -138,7 +145,7 @@ impl EvictionObserver for Recorder {
 
 /// Stores a thousand entries, each in the slot of its own number, and evicts up to `evictions`.
 fn evict_watched(may_evict: fn(u16) -> bool, evictions: usize) -> (Store, Vec<(u16, u16, Vec<u8>)>) {
-    let store = Store::new(StoreConfig { shards: 2, ..StoreConfig::default() });
+    let store = with_shards(2);
     for number in 0..1_000u16 {
         let name = number.to_string();
         store.lock(number, NOW).set_string(&store.key(number % 3, number, name.as_bytes()), b"v", Expiry::None);
