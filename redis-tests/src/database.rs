@@ -174,9 +174,10 @@ impl Database {
 
     /// Counts the rows that Forebay has loaded by statements that contain `part`, since the last
     /// [`Database::reset_statistics`]. Each of these statements also returns one row with its
-    /// snapshot, which is not counted.
+    /// snapshot, which is not counted. The analysis of a query returns no row at all.
     pub fn loaded_rows(&self, part: &str) -> u64 {
-        let rows = self.sql(&format!("SELECT coalesce(sum(rows - calls), 0) FROM pg_stat_statements {}", of(part)));
+        let rows = self
+            .sql(&format!("SELECT coalesce(sum(greatest(rows - calls, 0)), 0) FROM pg_stat_statements {}", of(part)));
         rows.parse().expect("a sum is a number")
     }
 

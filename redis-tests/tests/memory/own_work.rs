@@ -21,6 +21,8 @@ use rand::{RngExt, SeedableRng};
 /// A value of each type above the size from which it moves in pieces.
 const HUGE: [&str; 7] = ["stream", "hash", "timed", "list", "set", "zset", "string"];
 
+const EVICTS_ANY_KEY: &str = "--maxmemory-policy allkeys-lrfu";
+
 fn options(nodes: usize, megabytes: usize, args: &str) -> ClusterOptions {
     ClusterOptions { nodes, ..ClusterOptions::with(&format!("--maxmemory {}mb {args}", megabytes * memory_scale())) }
 }
@@ -227,7 +229,7 @@ fn an_export_with_huge_values_evicts_nothing_and_is_complete() {
 
 #[test]
 fn a_full_node_without_writers_is_exported_whole() {
-    let mut cluster = Cluster::start(options(1, 64, ""));
+    let mut cluster = Cluster::start(options(1, 64, EVICTS_ANY_KEY));
     let mut client = cluster.nodes[0].connect();
     add_sessions(&mut client, 70_000);
     add_huge_values(&mut client, 10);
@@ -242,7 +244,7 @@ fn a_full_node_without_writers_is_exported_whole() {
 
 #[test]
 fn an_export_fails_if_keys_are_evicted_meanwhile() {
-    let mut cluster = Cluster::start(options(1, 32, ""));
+    let mut cluster = Cluster::start(options(1, 32, EVICTS_ANY_KEY));
     let (mut client, is_done) = (cluster.nodes[0].connect(), AtomicBool::new(false));
     add_sessions(&mut client, 40_000);
     let (file, url) = (cluster.nodes[0].data().join("backup.rdb"), format!("redis://{}", cluster.nodes[0].address()));

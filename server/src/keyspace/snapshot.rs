@@ -219,7 +219,7 @@ impl Snapshots {
     /// Also turns the save at the shutdown on or off.
     pub fn set_interval(&self, interval: Option<Duration>) {
         self.saves_at_the_end.store(interval.is_some(), Relaxed);
-        self.interval.send_replace(interval);
+        self.interval.send_if_modified(|known| std::mem::replace(known, interval) != interval);
     }
 
     /// Asks for a save that begins after this call, and returns the number of the request.

@@ -43,3 +43,15 @@ fn keys_survive_the_crash_of_their_owner_and_a_shutdown_of_all_nodes() {
     cluster.await_settled();
     assert_eq!(cluster.nodes[0].connect().command("DBSIZE"), Reply::Integer(KEYS));
 }
+
+/// The slots first go to the third node, which is dead but still listed.
+#[test]
+fn a_snapshot_on_request_is_not_set_aside_before_the_cluster_has_its_keys() {
+    let mut cluster =
+        Cluster::start(ClusterOptions::with("--save off --min-acks 3 --restore-wait 1s --last-copy-wait 1s"));
+    cluster.nodes[0].connect().run_all(["SET key saved", "SAVE"].map(str::to_owned));
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
+    cluster.nodes[..2].iter_mut().for_each(NodeProcess::start);
+    cluster.nodes[0].await_ready();
+    cluster.nodes[0].connect().await_reply("GET key", &Reply::bulk("saved"));
+}

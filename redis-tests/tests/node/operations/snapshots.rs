@@ -167,8 +167,13 @@ fn config_set_save_turns_snapshots_on_and_off() {
     assert_eq!(client.command("CONFIG SET save \"\""), Reply::ok());
     assert!(eventually(TIMEOUT, || !file(&data).exists()));
     assert!(client.command("CONFIG SET shutdown-on-sigterm save").is_error("ERR"));
+    assert_eq!(client.command("CONFIG SET save \"3600 1\""), Reply::ok());
+    await_persistence(&node, "rdb_saves", 1);
+    for line in ["CONFIG SET save \"\"", "SET key unsaved"] {
+        assert_eq!(client.command(line), Reply::ok());
+    }
     shut_down(node, &["SHUTDOWN"]);
-    assert!(!file(&data).exists());
+    assert_eq!(start(data.path(), "").connect().command("GET key"), Reply::bulk("saved"));
 }
 
 pub(super) fn assert_refused(data: &TempDir, args: &str, problem: &str) {

@@ -504,8 +504,7 @@ static SETTINGS: &[Setting] = &[
         "origin-max-value",
         "SIZE",
         "",
-        "The most bytes that a load may return for one key. By default a sixteenth of --maxmemory, at least 1mb, \
-         and no limit without --maxmemory",
+        "The most bytes that a load may return for one key. By default a sixteenth of the memory limit, and at least 1mb",
     )
     .of_nodes(NO_LOADS),
     Setting::new(

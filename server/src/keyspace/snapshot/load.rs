@@ -266,6 +266,8 @@ pub(super) fn set_aside_unused(snapshots: &Snapshots, reason: &str) {
     let (Some(path), Some(_)) = (&snapshots.path, snapshots.file.lock().take()) else { return };
     only_copy::update(snapshots);
     let aside = files::with_suffix(path, UNUSED);
+    // A rename does nothing if this name is a link to the same file.
+    let _missing = fs::remove_file(&aside);
     let way = way_to_the_keys(set_aside_log(snapshots));
     match fs::rename(path, &aside).and_then(|()| files::sync_directory_of(path)) {
         Ok(()) => warn!("the snapshot is set aside, because {reason}. It is kept as {}{way}", aside.display()),

@@ -12,8 +12,8 @@ use tracing::{debug, error, info};
 
 use super::Snapshots;
 use super::save::{SaveError, SaveTerms, Saved, save};
-use crate::replication::Host;
 use crate::replication::aof::AppendOnlyLog;
+use crate::replication::{Host, SlotRole};
 
 /// A save waits this long for slots that the node is being sent. Then it leaves them out, because
 /// their owners save them, too.
@@ -82,7 +82,13 @@ async fn keep_saving(snapshots: Arc<Snapshots>) -> Infallible {
         let requested = async { requests.wait_for(|requests| *requests > served).await.is_ok() };
         let is_requested = tokio::select! {
             waited = tokio::time::timeout(pause.unwrap_or(Duration::MAX), requested) => waited.is_ok(),
-            _never_closed = intervals.changed() => continue,
+            _never_closed = intervals.changed() => {
+                // The file may have been set aside while saves were off.
+                if snapshots.has_file() || snapshots.interval().is_none() {
+                    continue;
+                }
+                false
+            }
             never = retire_former_file(&snapshots) => match never {},
         };
         let (serves, began_at) = (*requests.borrow(), snapshots.core.clock.unix_millis());
@@ -117,13 +123,9 @@ async fn keep_saving(snapshots: Arc<Snapshots>) -> Infallible {
 /// If this process saves nothing, sets the file aside as soon as the cluster has its keys. Otherwise they
 /// would return at each later start, however old they are. Never returns.
 async fn retire_former_file(snapshots: &Arc<Snapshots>) -> Infallible {
-    let is_outdated =
-        || !snapshots.outlast_the_process() && snapshots.interval().is_none() && snapshots.requests() == 0;
-    while is_outdated() && snapshots.has_file() {
-        let topology = snapshots.core.topology.load_full();
-        let is_loaded =
-            snapshots.core.is_taking_part() && (0..SLOT_COUNT).all(|slot| topology.owner_of(slot).is_some());
-        if let Some(_alone) = snapshots.in_use.try_lock().filter(|_| is_loaded) {
+    let has_saved = || snapshots.requests() > 0 || snapshots.status.borrow().saves > 0;
+    while !snapshots.outlast_the_process() && snapshots.interval().is_none() && !has_saved() && snapshots.has_file() {
+        if let Some(_alone) = snapshots.in_use.try_lock().filter(|_| has_all_data(snapshots)) {
             super::load::set_aside_unused(
                 snapshots,
                 "--save and --appendonly are off, so the next start would get old keys",
@@ -132,6 +134,18 @@ async fn retire_former_file(snapshots: &Arc<Snapshots>) -> Infallible {
         tokio::time::sleep(ATTEMPT_PAUSE).await;
     }
     std::future::pending().await
+}
+
+/// True if no slot needs this node's file any more. An owner is not enough, because a dead one may
+/// still be listed. So this node must also have the data of its own slots.
+fn has_all_data(snapshots: &Snapshots) -> bool {
+    let Some(member) = snapshots.core.member() else { return true };
+    let topology = snapshots.core.topology.load();
+    let mut own = (0..SLOT_COUNT).filter(|slot| member.replication.status(*slot).0 != SlotRole::Away).peekable();
+    snapshots.core.is_taking_part()
+        && (0..SLOT_COUNT).all(|slot| topology.owner_of(slot).is_some())
+        && own.peek().is_some()
+        && own.all(|slot| member.replication.has_complete_data(slot))
 }
 
 async fn save_when_complete(snapshots: &Arc<Snapshots>, skips_unchanged: bool) -> Result<Saved, String> {
