@@ -279,5 +279,6 @@ key = "key:{id}"
 load = "SELECT 'value of ' || $1"
 as = "string"
 invalidated_by = []
+read_only = false
 ttl = "10m"
 "#;

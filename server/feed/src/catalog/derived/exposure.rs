@@ -1,5 +1,6 @@
 //! Checks a query against the [`Exclusions`], through its views, functions and partitions.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -58,9 +59,9 @@ impl ExposureCheck {
         // The walk does not tell which columns of a view the query reads.
         let views = walked.views.iter().map(|oid| (*oid, None));
         for (oid, read) in Vec::from_iter(walked.uses.iter().map(|it| (it.oid, it.read.as_ref())).chain(views)) {
-            if !self.families.contains_key(&oid) {
+            if let Entry::Vacant(family) = self.families.entry(oid) {
                 let sql = FAMILY.replace("$1", &oid.to_string()).replace("$2", TABLE_ID);
-                self.families.insert(oid, session.json(&sql).await?);
+                family.insert(session.json(&sql).await?);
             }
             if let Some(reason) = self.refusal(oid, read, has_role) {
                 return Err(SessionError::unfit(reason, ""));
