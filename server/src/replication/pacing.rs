@@ -5,13 +5,13 @@
 //!
 //! 1. When a request begins to wait, the owner sends [`REQUEST`] behind its record.
 //! 2. The owner omits that while the replica reports readers. Such a replica holds nothing back.
-//! 3. A replica holds nothing back until a stream's first request, because earlier releases send none.
+//! 3. A replica holds nothing back until a stream's first request.
 //! 4. Only changes of keys are held back. So leases and full syncs need no requests.
 
 use bytes::Bytes;
 use forebay_store::UnixMillis;
 
-/// The frame that asks for an acknowledgement. Earlier releases ignore it.
+/// The frame that asks for an acknowledgement.
 pub(super) const REQUEST: Bytes = Bytes::new();
 
 /// The milliseconds after an acknowledgement in which further ones are held back. The next frame

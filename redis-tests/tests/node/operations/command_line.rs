@@ -9,11 +9,12 @@ const SCREEN_LINES: usize = 30;
 const SCREEN_COLUMNS: usize = 80;
 
 #[test]
-fn an_invalid_variable_of_a_parameter_only_warns_as_in_earlier_releases() {
-    let env = vec![("FOREBAY_TIMEOUT".to_owned(), "5s".to_owned())];
-    let mut node = Forebay::start(ForebayOptions { env, ..ForebayOptions::default() }).expect("it starts");
-    assert!(node.process().output().contains("FOREBAY_TIMEOUT: it is ignored, because `5s` is not valid"));
-    assert_eq!(parameter(&node, "timeout"), "0");
+fn an_invalid_variable_prevents_the_start() {
+    for (name, value) in [("FOREBAY_TIMEOUT", "5s"), ("FOREBAY_APPENDONLY", "ys")] {
+        let env = vec![(name.to_owned(), value.to_owned())];
+        let refusal = Forebay::start(ForebayOptions { env, ..ForebayOptions::default() }).err().expect("it is refused");
+        assert!(refusal.to_string().contains(&format!("{name}: `{value}` is not valid")), "{refusal}");
+    }
 }
 
 #[test]

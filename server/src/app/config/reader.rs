@@ -9,7 +9,7 @@ use forebay_origin::{Diagnostic, Span, TextFileError, read_text_file, secret_lin
 
 use super::command_line::CommandLine;
 use super::file::ConfigFile;
-use super::setting::{Setting, Topic};
+use super::setting::Setting;
 use super::task::Task;
 use crate::core::identity::Preset;
 
@@ -172,11 +172,6 @@ impl SettingsReader<'_> {
         let BadValue { problem, hint } = bad_value;
         let diagnostic = match (source, &self.file) {
             (Source::File(span), Some(file)) => file.diagnostic(span, setting, problem, hint),
-            // Earlier releases start with any value in these variables.
-            (Source::Environment, _) if matches!(setting.topic, Topic::Tuning | Topic::Snapshots) => {
-                let problem = format!("it is ignored, because {problem}");
-                return self.ignored.push(Diagnostic::unplaced(setting.variable(), problem, hint));
-            }
             (Source::Environment, _) => Diagnostic::unplaced(setting.variable(), problem, hint),
             (Source::Flag | Source::Default | Source::File(_), _) => {
                 Diagnostic::unplaced(setting.flag(), problem, hint)

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::Cache;
 
-/// The request for the Raft leader's confirmed epoch. Earlier releases answer it with nothing.
+/// The request for the Raft leader's confirmed epoch.
 pub const QUESTION: [u8; 2] = [PeerTopic::Sync as u8, u8::MAX - 1];
 
 /// The longest wait for one leader, which may hang, and the pause before the next question.

@@ -39,7 +39,7 @@ use crate::base::{beat, stall};
 use crate::cache::Cache;
 use marks::{MARKED, Watermark};
 
-/// The request for the ages of the watermarks. Earlier releases answer it with nothing.
+/// The request for the ages of the watermarks.
 pub const QUESTION: [u8; 2] = [PeerTopic::Sync as u8, u8::MAX];
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

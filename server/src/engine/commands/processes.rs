@@ -3,7 +3,7 @@
 //!
 //! A node puts a *question* to the other nodes and to all frontends. Frontends have no port for
 //! peers, so they poll each node for questions. A frontend lets one node ask for it. Only nodes
-//! that have announced the preset take part, so no earlier release gets such a message.
+//! that have announced the preset take part.
 
 mod commands;
 mod frontends;

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_offer_changes_nothing_and_an_upgrade_keeps_the_former_format() {
+    fn a_repeated_offer_changes_nothing_and_sources_are_stored_only_on_request() {
         let hash = Value::Hash(vec![("a".into(), "1".into())]);
         let (known, offered) = (pending(2, &[field("b", "2")], &hash), pending(1, &[field("a", "1")], &hash));
         for keeps_sources in [true, false] {
