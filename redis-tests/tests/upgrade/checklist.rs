@@ -69,7 +69,8 @@ fn a_cluster_with_the_settings_of_the_checklist_loses_no_job() {
     assert_eq!(logged_in(&cluster.nodes[0], "x").command("SCARD jobs"), Reply::Integer(added.load(Relaxed) as i64));
 }
 
-/// Adds numbered jobs to a set. After a closed connection, it repeats the last one at the next node.
+/// Adds numbered jobs to a set. After a closed connection, it repeats the last one at the next
+/// node.
 fn produce(addresses: &[SocketAddr], added: &AtomicU64, is_over: &AtomicBool) {
     for address in addresses.iter().cycle() {
         let Ok(mut client) = Connection::open(*address) else { continue };

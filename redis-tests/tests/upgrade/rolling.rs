@@ -170,7 +170,8 @@ fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
     }
 }
 
-/// Nodes of the last release would neither follow such a group nor keep a group's consent to writes.
+/// Nodes of the last release would neither follow such a group nor keep a group's consent to
+/// writes.
 #[test]
 #[ignore = "long: run it by make test-upgrade"]
 fn defaults_that_the_last_release_cannot_follow_begin_when_the_upgrade_is_finished() {

@@ -127,7 +127,8 @@ impl FeedLeader {
         let wanted = [Feed::Wal, Feed::Notify, Feed::Kafka].into_iter().filter(|feed| groups.user_of(*feed).is_some());
         for feed in wanted {
             self.handler.claim().await;
-            // A feed that has never run would create objects, or log errors, for groups that get another one.
+            // A feed that has never run would create objects, or log errors, for groups that get
+            // another one.
             let may_be_unwanted = || {
                 groups.iter().any(GroupConfig::leaves_feed_open)
                     && !is_chosen

@@ -35,8 +35,8 @@ pub(super) async fn follow(origin: &Origin, state: &ClusterState) {
     }
 }
 
-/// Records each new timeline. A node whose URLs have one host clears the records, so that an operator
-/// can go back to an earlier timeline.
+/// Records each new timeline. A node whose URLs have one host clears the records, so that an
+/// operator can go back to an earlier timeline.
 pub(crate) async fn record(cache: Arc<Cache>, data_dir: Option<PathBuf>) -> Infallible {
     let compares = cache.origin.as_ref().is_some_and(|origin| origin.config().compares_timelines());
     let mut changes = Timelines::watch();

@@ -28,7 +28,8 @@ pub struct Settings {
     /// from the system than it hands out. See [`crate::keyspace::upkeep`].
     pub withheld: AtomicU64,
     pub lowering: LoweredLimit,
-    /// True while no user has set a limit, so that `maxmemory` follows from the container or the machine.
+    /// True while no user has set a limit, so that `maxmemory` follows from the container or the
+    /// machine.
     pub is_limit_automatic: AtomicBool,
     /// False while the eviction policy is the default, because no user has set one.
     pub is_policy_chosen: AtomicBool,

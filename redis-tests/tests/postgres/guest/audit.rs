@@ -5,7 +5,8 @@ use forebay_redis_tests::reply::Reply;
 
 use super::{Guest, TIMEOUT, USERS, group};
 
-/// Moves the rows of `users` to the table `stored`, behind a function that no analysis can see into.
+/// Moves the rows of `users` to the table `stored`, behind a function that no analysis can see
+/// into.
 const HIDE_USERS: &str = "ALTER TABLE users RENAME TO stored; CREATE TABLE other (id int PRIMARY KEY);
     CREATE FUNCTION all_users() RETURNS SETOF stored STABLE LANGUAGE plpgsql AS 'BEGIN RETURN QUERY TABLE stored; END';
     CREATE VIEW users AS SELECT * FROM all_users();";

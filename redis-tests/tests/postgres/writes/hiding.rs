@@ -1,4 +1,5 @@
-//! Writes that change only the cache hide a row. They are refused, or counted if the group allows them.
+//! Writes that change only the cache hide a row. They are refused, or counted if the group allows
+//! them.
 
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;

@@ -1,10 +1,12 @@
-//! The memory limit of a node without `--maxmemory`, which follows from its container or its machine.
+//! The memory limit of a node without `--maxmemory`, which follows from its container or its
+//! machine.
 
 use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// The percentage of the memory that a node may allocate. Resident memory is larger than allocated memory.
+/// The percentage of the memory that a node may allocate. Resident memory is larger than allocated
+/// memory.
 const PERCENT: u64 = 80;
 
 /// The bytes that stay free in a small container, for the binary and the threads' stacks.

@@ -1,8 +1,8 @@
 //! Chooses the feeds of the groups that name none, and makes all nodes use them.
 //!
 //! The feed leader chooses when a group is new to it, when the database has restarted or moved, and
-//! from time to time while a group is unfollowed. A feed reports a gap for each group that it gains,
-//! so a group that changes its feed misses no commit.
+//! from time to time while a group is unfollowed. A feed reports a gap for each group that it
+//! gains, so a group that changes its feed misses no commit.
 
 use std::collections::HashMap;
 use std::convert::Infallible;

@@ -4,8 +4,8 @@
 //! leader decides which groups are *unfollowed*, and the cluster agrees on them. Their entries are
 //! invalidated once, and new ones expire after `--feed-down-ttl`.
 //!
-//! A primary that does not answer may still commit, so it makes no difference why a feed fails. Only
-//! a group with `stale_if_error` keeps its entries longer then. A feed that panics or
+//! A primary that does not answer may still commit, so it makes no difference why a feed fails.
+//! Only a group with `stale_if_error` keeps its entries longer then. A feed that panics or
 //! [lapses](crate::cache::freshness::watermark) makes its groups unfollowed at once.
 //!
 //! If `FOREBAY.SYNC` meets a group that is unfollowed for an error of its own, the group is

@@ -118,7 +118,8 @@ fn agreed_traces(state: &ClusterState) -> Traces {
     serde_json::from_str(state.facts().get(Subject::Excluded).unwrap_or_default()).unwrap_or_default()
 }
 
-/// Takes over the cluster's traces of the exclusions. If any is new, the node checks its tables again.
+/// Takes over the cluster's traces of the exclusions. If any is new, the node checks its tables
+/// again.
 pub(super) async fn take_traces(cache: &Cache, origin: &Origin, state: &ClusterState) {
     if origin.config().exclusions.remember(agreed_traces(state)) {
         save(cache).await;
@@ -126,8 +127,8 @@ pub(super) async fn take_traces(cache: &Cache, origin: &Origin, state: &ClusterS
     }
 }
 
-/// The hashes of this node's groups of tables, and of the tables that it withholds. The text is never
-/// empty, which stands for no announcement.
+/// The hashes of this node's groups of tables, and of the tables that it withholds. The text is
+/// never empty, which stands for no announcement.
 async fn announcement(cache: &Cache) -> String {
     let sources = cache.groups.sources.lock().await;
     let withheld = sources.withheld.iter().map(|table| format!("{:x}", HASH.checksum(table.key.as_bytes())));

@@ -36,7 +36,8 @@ impl WithheldRows {
         table.key_types.admit(key, &pattern.matches(key)?).then(|| table.reason.clone())
     }
 
-    /// Adds the tables that `sources` withholds. Call it before their groups go, so that no read gets nil.
+    /// Adds the tables that `sources` withholds. Call it before their groups go, so that no read
+    /// gets nil.
     pub(super) fn add(&self, sources: &Sources) {
         self.store(HashMap::clone(&self.tables.load()), sources);
     }

@@ -1,9 +1,9 @@
 //! Keeps commands from hiding a row: by a write of its key, or by a reply that it does not exist.
 //!
-//! If a group has no write strategy, a client's write of one of its keys would change only the cache.
-//! Reads would then get the client's value instead of the row. The usual cause is cache-aside code that
-//! was left in an application. Such writes are refused, or counted if the group allows them. Removals
-//! and deadlines hide nothing: the next load gets the row.
+//! If a group has no write strategy, a client's write of one of its keys would change only the
+//! cache. Reads would then get the client's value instead of the row. The usual cause is
+//! cache-aside code that was left in an application. Such writes are refused, or counted if the
+//! group allows them. Removals and deadlines hide nothing: the next load gets the row.
 
 use forebay_cluster::levels;
 use forebay_origin::{CacheOnlyGroup, KeyKind, shown_key};
@@ -22,7 +22,8 @@ impl KeyedRequest<'_> {
     /// As [`Self::run_with_events`], and counts the rows that the command hides.
     ///
     /// # Errors
-    /// When the command fails, would write a key of a read-only group, or reads a row that is withheld.
+    /// When the command fails, would write a key of a read-only group, or reads a row that is
+    /// withheld.
     #[inline(always)]
     pub fn run_guarded(
         self,
@@ -140,7 +141,8 @@ fn admit(
     let code = match (group.read_only(), kind) {
         (Some(true), _) => "ERR",
         (None, KeyKind::Row) if is_on_by_default() => "ERR",
-        // A key that a client has written before hides nothing new, and is probably the application's own.
+        // A key that a client has written before hides nothing new, and is probably the
+        // application's own.
         (None, KeyKind::Unknown) if is_on_by_default() && !is_written() => {
             "ORIGINDOWN until the database has described its group, Forebay assumes that"
         }

@@ -98,8 +98,8 @@ impl Engine {
     }
 }
 
-/// As [`await_declared_keys`], after a run without changes. A loaded entry is not lost with its owner,
-/// so its reader waits for no acknowledgement.
+/// As [`await_declared_keys`], after a run without changes. A loaded entry is not lost with its
+/// owner, so its reader waits for no acknowledgement.
 #[inline]
 fn await_read_keys(member: &LocalMember, session: &mut Session, request: &Request<'_>, keyspace: &mut Keyspace<'_>) {
     if request.command.spec.flags.contains(Flags::ON_ALL_REPLICAS) {

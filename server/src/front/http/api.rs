@@ -172,8 +172,8 @@ pub(super) fn permit(engine: &Engine, connection: &Connection, request: &[&[u8]]
     }
 }
 
-/// True if the user may GET any key, and so may see the errors of the database, which quote keys and
-/// values.
+/// True if the user may GET any key, and so may see the errors of the database, which quote keys
+/// and values.
 pub(super) fn reads_all_keys(engine: &Engine, connection: &Connection) -> bool {
     let request: &[&[u8]] = &[b"GET", b""];
     let (args, session) = (Args::from(request), session(engine, connection));

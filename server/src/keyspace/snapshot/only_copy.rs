@@ -1,8 +1,8 @@
-//! A single node does not start without the keys that it has saved, because its clients would take the
-//! missing keys for deleted ones, and its next save would make that final.
+//! A single node does not start without the keys that it has saved, because its clients would take
+//! the missing keys for deleted ones, and its next save would make that final.
 //!
-//! An empty file beside the snapshot records that the directory has the only copy. It exists only after
-//! the snapshot was saved or loaded whole. An operator removes it to go on without the keys.
+//! An empty file beside the snapshot records that the directory has the only copy. It exists only
+//! after the snapshot was saved or loaded whole. An operator removes it to go on without the keys.
 
 use std::fmt::Display;
 use std::fs;
@@ -32,7 +32,8 @@ pub(super) fn is_recorded(snapshots: &Snapshots) -> bool {
     record(snapshots).is_some_and(|record| record.exists())
 }
 
-/// Ends the process if the directory has the only copy. It does not drain, because a drain would save.
+/// Ends the process if the directory has the only copy. It does not drain, because a drain would
+/// save.
 pub(super) fn refuse_to_go_on(snapshots: &Snapshots, problem: impl Display) {
     if let Some(record) = record(snapshots).filter(|record| record.exists()) {
         error!(

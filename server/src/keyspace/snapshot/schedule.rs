@@ -120,8 +120,8 @@ async fn keep_saving(snapshots: Arc<Snapshots>) -> Infallible {
     }
 }
 
-/// If this process saves nothing, sets the file aside as soon as the cluster has its keys. Otherwise they
-/// would return at each later start, however old they are. Never returns.
+/// If this process saves nothing, sets the file aside as soon as the cluster has its keys.
+/// Otherwise they would return at each later start, however old they are. Never returns.
 async fn retire_former_file(snapshots: &Arc<Snapshots>) -> Infallible {
     let has_saved = || snapshots.requests() > 0 || snapshots.status.borrow().saves > 0;
     while !snapshots.outlast_the_process() && snapshots.interval().is_none() && !has_saved() && snapshots.has_file() {

@@ -34,8 +34,8 @@ pub(crate) fn make_room(upkeep: &Upkeep, now: UnixMillis) -> bool {
     }
 }
 
-/// As [`make_room`], for a loaded value, which is not stored if there is no room. It displaces clients'
-/// keys only under a policy that treats both kinds alike.
+/// As [`make_room`], for a loaded value, which is not stored if there is no room. It displaces
+/// clients' keys only under a policy that treats both kinds alike.
 #[inline]
 pub(crate) fn make_room_for_load(upkeep: &Upkeep, now: UnixMillis) -> bool {
     upkeep

@@ -15,7 +15,8 @@ use crate::app::config::Config;
 /// The time to find the other nodes, and to get an answer from one of them.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The state of the running cluster, by the nodes of `--join` and `--discover`. `None` without these settings.
+/// The state of the running cluster, by the nodes of `--join` and `--discover`. `None` without
+/// these settings.
 ///
 /// # Errors
 /// The reason why no member tells it.

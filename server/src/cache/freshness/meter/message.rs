@@ -11,7 +11,8 @@ use super::samples::{AGES, MeterTotals, Place, Verdict};
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::Cache;
 
-/// The bytes for the results of one age at one place. Each age has reserved bytes for one more place.
+/// The bytes for the results of one age at one place. Each age has reserved bytes for one more
+/// place.
 const PLACE_BYTES: usize = Verdict::ALL.len() * size_of::<u64>();
 const TOTALS_BYTES: usize = AGES.len() * (Place::ALL.len() + 1) * PLACE_BYTES;
 

@@ -23,7 +23,8 @@ pub(crate) struct Watermarks {
     /// The time of day at which the next feed lapses, unless its watermark advances.
     pub(crate) due: AtomicI64,
     pub(crate) lapsed: [AtomicBool; 3],
-    /// For each feed that has lapsed, the greatest [`Watermark::overdue`] since then, in milliseconds.
+    /// For each feed that has lapsed, the greatest [`Watermark::overdue`] since then, in
+    /// milliseconds.
     pub(super) overdue_ms: [AtomicU64; 3],
 }
 
@@ -95,8 +96,8 @@ impl Watermark {
         if self.is_paused() { Duration::MAX } else { self.age() }
     }
 
-    /// The `stale_if_error` that a group needs to keep its entries beyond the `allowed` age. None is
-    /// enough once the primary has answered for that long.
+    /// The `stale_if_error` that a group needs to keep its entries beyond the `allowed` age. None
+    /// is enough once the primary has answered for that long.
     pub(super) fn overdue(&self, allowed: Duration) -> Duration {
         let is_outage = self.outage.is_some_and(|outage| outage.elapsed() < allowed);
         if is_outage { self.exposure().saturating_sub(allowed) } else { Duration::MAX }

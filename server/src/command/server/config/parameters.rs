@@ -492,7 +492,8 @@ fn policy(node: &Node) -> String {
     node.reported_policy().as_str().to_owned()
 }
 
-/// A tool that sets this value again must not turn the automatic limit into one that evicts clients' keys.
+/// A tool that sets this value again must not turn the automatic limit into one that evicts
+/// clients' keys.
 fn maxmemory(node: &Node) -> String {
     let is_automatic = node.settings.is_limit_automatic.load(Relaxed);
     if is_automatic { 0 } else { node.settings.maxmemory.load(Relaxed) }.to_string()
