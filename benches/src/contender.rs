@@ -257,6 +257,7 @@ fn forebay(binary: &Path, options: &ForebayOptions, directory: &Path) -> (Comman
 }
 
 /// Groups whose queries need no table. The last one matches `key:…`, the keys of string datasets.
+/// They accept writes, because the benchmarks write these keys.
 const GROUPS: &str = r#"
 [[group]]
 name = "user"
@@ -264,6 +265,7 @@ key = "user:{id}"
 load = "SELECT 'user ' || $1 AS name"
 as = "hash"
 invalidated_by = []
+read_only = false
 
 [[group]]
 name = "product"
@@ -271,6 +273,7 @@ key = "product:{id}"
 load = "SELECT 'product ' || $1 AS name"
 as = "json"
 invalidated_by = []
+read_only = false
 ttl = "10m"
 
 [[group]]

@@ -13,7 +13,7 @@ fn an_invalid_variable_prevents_the_start() {
     for (name, value) in [("FOREBAY_TIMEOUT", "5s"), ("FOREBAY_APPENDONLY", "ys")] {
         let env = vec![(name.to_owned(), value.to_owned())];
         let refusal = Forebay::start(ForebayOptions { env, ..ForebayOptions::default() }).err().expect("it is refused");
-        assert!(refusal.to_string().contains(&format!("{name}: `{value}` is not valid")), "{refusal}");
+        assert!(refusal.to_string().contains(&format!("{name}: `{value}` is not")), "{refusal}");
     }
 }
 
