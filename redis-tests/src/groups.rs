@@ -2,8 +2,8 @@
 
 const HEADER: &str = "[[group]]\n";
 
-/// Adds `invalidated_by = []` to each group that lacks the setting. Many tests count loads, or change
-/// rows behind the cache, and a feed would remove their entries at any moment.
+/// Adds `invalidated_by = []` to each group that lacks the setting. Many tests count loads, or
+/// change rows behind the cache, and a feed would remove their entries at any moment.
 pub fn followed_only_on_request(text: &str) -> String {
     let mut parts = text.split(HEADER);
     let head = parts.next().unwrap_or_default().to_owned();

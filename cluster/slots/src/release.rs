@@ -11,8 +11,8 @@ pub struct Release {
 
 /// The feature levels: the first format that has each feature.
 ///
-/// A node uses the features up to [`Release::OLDEST_PEER`] at any level. Some are still listed, because
-/// stored Raft logs must give the same states as they did, and files name their format.
+/// A node uses the features up to [`Release::OLDEST_PEER`] at any level. Some are still listed,
+/// because stored Raft logs must give the same states as they did, and files name their format.
 pub mod levels {
     use super::Release;
 
@@ -34,8 +34,8 @@ pub mod levels {
     /// A learned query can have a role, settings and result formats, as those of the Postgres port
     /// do.
     pub const POSTGRES_PORT: Release = Release::new(0, 16);
-    /// Writes wait for a replica by default. Until then, a leader of an earlier release may be slow to
-    /// replace the replicas that they wait for.
+    /// Writes wait for a replica by default. Until then, a leader of an earlier release may be slow
+    /// to replace the replicas that they wait for.
     pub const TWO_ACKS: Release = Release::new(0, 16);
     /// A group without `read_only` refuses the writes that would hide a row. Earlier releases drop
     /// `read_only = false` from the groups that they store, so no group can opt out before.
@@ -46,8 +46,8 @@ impl Release {
     /// The oldest release of Forebay. Its data opens, so a stored state can list members of it.
     pub const OLDEST: Release = Release::new(0, 1);
 
-    /// The last release, which is the only earlier one whose processes work with this one. A node uses
-    /// its formats at any level.
+    /// The last release, which is the only earlier one whose processes work with this one. A node
+    /// uses its formats at any level.
     pub const OLDEST_PEER: Release = Release::new(0, 15);
 
     pub const fn new(major: u32, minor: u32) -> Release {

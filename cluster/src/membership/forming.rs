@@ -83,8 +83,8 @@ pub(super) struct Candidates {
     forms: Option<ClusterId>,
     /// The cluster and number in this node's Raft log.
     stored: Option<(ClusterId, NodeNumber)>,
-    /// With seeds and an `expect` of 1, this node only joins a cluster. This holds even if it is its
-    /// own only seed, because other nodes may have joined it before it lost its disk.
+    /// With seeds and an `expect` of 1, this node only joins a cluster. This holds even if it is
+    /// its own only seed, because other nodes may have joined it before it lost its disk.
     has_seeds: bool,
     /// The addresses in `--join` that did not answer the last greeting.
     pub(super) silent_seeds: Vec<String>,

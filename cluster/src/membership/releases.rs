@@ -7,12 +7,12 @@
 //!
 //! 1. As the leader, this node admits no such process.
 //! 2. Before it serves at an outdated level, it greets each member that is listed with an earlier
-//!    release. It exits if one answers with such a release, and has then changed nothing that prevents
-//!    a rollback.
+//!    release. It exits if one answers with such a release, and has then changed nothing that
+//!    prevents a rollback.
 //! 3. Then it raises the feature level, so that leaders of all releases refuse these processes.
-//! 4. The level cannot rise while an outdated member is listed, even if it is down. Such a member can
-//!    still become the leader while the nodes restart, and admit itself. So this node goes on greeting
-//!    the members that are listed as running.
+//! 4. The level cannot rise while an outdated member is listed, even if it is down. Such a member
+//!    can still become the leader while the nodes restart, and admit itself. So this node goes on
+//!    greeting the members that are listed as running.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -42,13 +42,13 @@ pub struct ClusterOptions {
     pub has_join_flags: bool,
     /// If false, the audit adds nothing to the queries that a test counts, unless `--audit-interval` turns it on.
     pub has_audit: bool,
-    /// If false, the nodes have the settings [`PLAIN_CACHE`], unless the test chooses others. A preset
-    /// replaces all but the first.
+    /// If false, the nodes have the settings [`PLAIN_CACHE`], unless the test chooses others. A
+    /// preset replaces all but the first.
     pub has_defaults: bool,
 }
 
-/// The settings that hide the least: no snapshot or replica makes up for a lost write, and a client is
-/// told of an unknown result.
+/// The settings that hide the least: no snapshot or replica makes up for a lost write, and a client
+/// is told of an unknown result.
 const PLAIN_CACHE: [(&str, &str); 3] =
     [("FOREBAY_SAVE", "off"), ("FOREBAY_MIN_ACKS", "1"), ("FOREBAY_ON_UNSURE", "error")];
 

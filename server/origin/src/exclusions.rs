@@ -1,6 +1,6 @@
-//! The tables and columns that Forebay must not serve: those that `--tables` and `--queries-exclude`
-//! leave out, and columns that look like secrets. The groups of tables and the learned queries ask
-//! the same [`Exclusions`].
+//! The tables and columns that Forebay must not serve: those that `--tables` and
+//! `--queries-exclude` leave out, and columns that look like secrets. The groups of tables and the
+//! learned queries ask the same [`Exclusions`].
 //!
 //! **Invariant.** *A table or a column that a rule has left out stays left out while the node has
 //! that rule.* Each match leaves a [`Trace`], which outlasts a new name. A rule that has never had

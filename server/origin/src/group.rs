@@ -217,8 +217,8 @@ pub struct GroupConfig {
     pub stale_if_error: Option<Duration>,
     /// The effect of a client's write on the origin.
     pub write: WriteStrategy,
-    /// For a group without `write`: false if a client may hide a row by writing its key, and true if
-    /// no key of the pattern may be written. `None` refuses only the keys that a row can have.
+    /// For a group without `write`: false if a client may hide a row by writing its key, and true
+    /// if no key of the pattern may be written. `None` refuses only the keys that a row can have.
     pub read_only: Option<bool>,
     /// True if long values are stored compressed.
     pub compresses: bool,

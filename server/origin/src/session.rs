@@ -54,7 +54,8 @@ pub(crate) struct LoadQuery {
     pub(crate) key: KeyPattern,
     /// True if a value also describes the columns, as that of a learned query does.
     pub(crate) has_columns: bool,
-    /// True for the `SELECT *` of a table, which must not return a secret that a migration has added.
+    /// True for the `SELECT *` of a table, which must not return a secret that a migration has
+    /// added.
     pub(crate) refuses_secrets: bool,
     /// For a query of the Postgres port, whose values are the rows as Postgres sends them.
     pub(crate) profile: Option<Arc<Profile>>,

@@ -50,7 +50,8 @@ impl ClusterState {
         (!members.is_empty()).then(|| members.join(", "))
     }
 
-    /// True if nodes of [`Release::OLDEST_PEER`] would keep to formats that this release no longer uses.
+    /// True if nodes of [`Release::OLDEST_PEER`] would keep to formats that this release no longer
+    /// uses.
     pub fn has_outdated_level(&self) -> bool {
         self.oldest_member().is_some() && self.level() < Release::OLDEST_PEER
     }

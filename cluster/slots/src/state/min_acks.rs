@@ -9,8 +9,8 @@ const COPIES_FOR_TWO_ACKS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MinAcks {
-    /// Two with at least three members and copies, and otherwise one. A drained member counts until it is
-    /// removed, so that maintenance makes no write less safe.
+    /// Two with at least three members and copies, and otherwise one. A drained member counts until
+    /// it is removed, so that maintenance makes no write less safe.
     Auto,
     Exactly(u8),
 }

@@ -33,7 +33,8 @@ pub enum Subject {
     /// For each group of a table that is held back: a key that it would delete, or nothing once it
     /// is released.
     HeldTable,
-    /// The tables and columns that exclusions have matched, so that they stay left out under new names.
+    /// The tables and columns that exclusions have matched, so that they stay left out under new
+    /// names.
     Excluded,
     GroupHistory,
     /// For each of a limited number of places: a learned query, or nothing.

@@ -8,12 +8,14 @@ use forebay_origin::{Diagnostic, Exclusions};
 use super::PLACE;
 use super::relation::Relation;
 
-/// Marks the tables and columns that are left out. Returns an error for each exclusion without a match.
+/// Marks the tables and columns that are left out. Returns an error for each exclusion without a
+/// match.
 pub(super) fn apply(exclusions: &Exclusions, relations: &mut [Relation]) -> Vec<Diagnostic> {
     let tables = Vec::from_iter(relations.iter().map(catalog_table));
     let families = families(relations, &tables);
     for ((relation, family), mut left_out) in relations.iter_mut().zip(&families).zip(exclusions.judge_all(&families)) {
-        // A table with a possible secret lists its columns, because its `SELECT *` would be refused.
+        // A table with a possible secret lists its columns, because its `SELECT *` would be
+        // refused.
         relation.may_hide_columns =
             left_out.may_lack_columns || family.table.columns.iter().any(CatalogColumn::has_secret_name);
         (relation.exclusion, relation.has_row_security) = (left_out.table, family.has_row_security());

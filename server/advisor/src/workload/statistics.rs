@@ -12,7 +12,8 @@ use super::words::{self, Words};
 /// The SQLSTATE of an extension whose library is not loaded.
 const NOT_LOADED: &str = "55000";
 
-/// A key column with fewer values may be a kind of row, as in `status_id = 2` or `roles.name = 'admin'`.
+/// A key column with fewer values may be a kind of row, as in `status_id = 2` or
+/// `roles.name = 'admin'`.
 const MANY_VALUES: u32 = 100;
 
 const HOW_TO_INSTALL: &str = "add pg_stat_statements to shared_preload_libraries (most hosted services have done so), \

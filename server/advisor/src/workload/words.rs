@@ -72,8 +72,8 @@ impl Words {
         self.0.windows(2).any(|pair| (pair[0] == "limit" || pair[0] == "offset") && number(&pair[1]) == Some(parameter))
     }
 
-    /// True if the query selects the rows that equal this parameter, as `id = $1` and `id IN ($1, $2)`
-    /// do. False for any query with `NOT (…)`, which may turn that around.
+    /// True if the query selects the rows that equal this parameter, as `id = $1` and
+    /// `id IN ($1, $2)` do. False for any query with `NOT (…)`, which may turn that around.
     pub(super) fn is_matched(&self, parameter: usize) -> bool {
         let Some(at) = self.0.iter().position(|word| number(word) == Some(parameter)) else { return false };
         let is_of_operand = |word: &&str| WRAPPERS.contains(word) || *word == "," || number(word).is_some();

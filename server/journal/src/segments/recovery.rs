@@ -22,8 +22,8 @@ pub struct Recovered {
 }
 
 /// Checks the log that begins with the segment `first`, and calls `visit` with the content of each
-/// valid frame. That includes the frames behind the last commit point. `on_damage` is called before a
-/// damaged log is changed.
+/// valid frame. That includes the frames behind the last commit point. `on_damage` is called before
+/// a damaged log is changed.
 pub fn recover(directory: &Path, first: u64, on_damage: impl FnOnce(), mut visit: impl FnMut(&[u8])) -> Recovered {
     let (mut valid, mut end) = (None::<LogOffset>, None);
     for segment in first.. {

@@ -1,8 +1,9 @@
 //! Refuses a former primary among the hosts of a URL.
 //!
-//! A promotion begins a new timeline. A former primary that boots again keeps the old one, and looks
-//! like any other primary. So this process remembers the latest timeline that it has seen of each
-//! database system. The memory is global, because loads, feeds and checks each read the URL anew.
+//! A promotion begins a new timeline. A former primary that boots again keeps the old one, and
+//! looks like any other primary. So this process remembers the latest timeline that it has seen of
+//! each database system. The memory is global, because loads, feeds and checks each read the URL
+//! anew.
 //!
 //! A URL with one host is not checked, because a restored backup has an earlier timeline, too.
 
@@ -69,7 +70,8 @@ impl fmt::Display for Timelines {
     }
 }
 
-/// Notes the `row` of [`QUERY`] at a host. It is empty for a standby, or if the server refuses the query.
+/// Notes the `row` of [`QUERY`] at a host. It is empty for a standby, or if the server refuses the
+/// query.
 ///
 /// # Errors
 /// The reason why the host must not be used.

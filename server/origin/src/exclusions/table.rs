@@ -4,8 +4,8 @@ use serde::Deserialize;
 
 use super::secrets::looks_secret;
 
-/// The [`CatalogTable::id`] of the row `c` of `pg_class`. Another database can have the same oid for
-/// another table, so the id includes the transaction that has created the table.
+/// The [`CatalogTable::id`] of the row `c` of `pg_class`. Another database can have the same oid
+/// for another table, so the id includes the transaction that has created the table.
 pub const TABLE_ID: &str = "(SELECT (d.xmin::text::int8 % 2147483648 << 32) + c.oid::int8 FROM pg_catalog.pg_depend d
     WHERE d.classid = 1247 AND d.objid = c.reltype AND d.refclassid = 1259 AND d.refobjid = c.oid AND d.deptype = 'i')";
 

@@ -9,8 +9,8 @@ use forebay_origin::internals::{Catalog, CatalogTable, ExclusionCause, Family, N
 
 use super::walk::Walked;
 
-/// The relation with the oid `$1`, its ancestors and its descendants, each with its [`Kinship`]. `$2`
-/// is [`TABLE_ID`].
+/// The relation with the oid `$1`, its ancestors and its descendants, each with its [`Kinship`].
+/// `$2` is [`TABLE_ID`].
 const FAMILY: &str = "
     WITH RECURSIVE up(member) AS (SELECT $1::oid UNION SELECT inhparent FROM up JOIN pg_catalog.pg_inherits ON inhrelid = member),
     down(member) AS (SELECT $1::oid UNION SELECT inhrelid FROM down JOIN pg_catalog.pg_inherits ON inhparent = member)
@@ -42,8 +42,8 @@ impl ExposureCheck {
         ExposureCheck { exclusions, families: HashMap::new() }
     }
 
-    /// A query of the Postgres port `has_role`. Its client gets only results that it may read itself,
-    /// so only the user's own exclusions apply to it.
+    /// A query of the Postgres port `has_role`. Its client gets only results that it may read
+    /// itself, so only the user's own exclusions apply to it.
     ///
     /// # Errors
     /// When the query reads something that must not be served, or Postgres does not answer.

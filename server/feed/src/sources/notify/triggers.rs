@@ -106,7 +106,8 @@ impl Triggers {
         if needs_rows { by_rows } else { Triggers { kinds: BY_STATEMENTS, ..by_rows } }
     }
 
-    /// Triggers of an earlier format, to compare with present ones. The function is in the table's schema.
+    /// Triggers of an earlier format, to compare with present ones. The function is in the table's
+    /// schema.
     fn notifying(feed: &str, name: &TableName, table: &Table, present: &Present) -> Triggers {
         let mut function = TableName { schema: name.schema.clone(), name: format!("{feed}_{}", name.name) };
         if function.name.len() > LONGEST_FUNCTION || present.taken.contains(&function) {

@@ -29,7 +29,8 @@ const IDLE_CHECK: Duration = Duration::from_secs(600);
 /// After this many checks at which the server withholds its log, the feed counts as failed.
 const WITHHELD_CHECKS: u32 = 5;
 
-/// The least WAL by which [`Follower::renew_stream`] advances, because it pauses the feed: one segment.
+/// The least WAL by which [`Follower::renew_stream`] advances, because it pauses the feed: one
+/// segment.
 const ADVANCE_BY: u64 = 16 << 20;
 
 /// After this time, the slot advances even by less than [`ADVANCE_BY`], so that Postgres can
@@ -188,7 +189,8 @@ impl Follower {
         }
         let began = Instant::now();
         self.is_temporary = is_temporary;
-        // A session cannot start a second stream, so a temporary slot moves to the next one as a copy.
+        // A session cannot start a second stream, so a temporary slot moves to the next one as a
+        // copy.
         stream.session = if is_temporary || was_temporary {
             let (session, copy) = self.copy_slot(&mut stream.control).await?;
             self.context.ask(stream.session.close()).await?;

@@ -73,7 +73,8 @@ impl ReplicationSession {
         Ok(self.wire.query(command).await?.pop().unwrap_or_default())
     }
 
-    /// Runs a query before the stream starts. Returns the first column of its last row, as a number.
+    /// Runs a query before the stream starts. Returns the first column of its last row, as a
+    /// number.
     pub(super) async fn query_number(&mut self, query: &str) -> Result<i32, SessionError> {
         let number = self.wire.query(query).await?.first().and_then(|digits| digits.parse().ok());
         number.ok_or_else(|| SessionError::unfit("the server has not answered with a number", ""))

@@ -8,7 +8,8 @@
 //!    confirmed position of its source, so it misses no change.
 //! 3. A feed that is closed keeps its connection for [`HANDOVER_TIME`]. The next feed leader copies
 //!    the slot before it ends the sessions of earlier terms.
-//! 4. Without a source or a free slot there is no copy. The feed then creates a slot, and reports a gap.
+//! 4. Without a source or a free slot there is no copy. The feed then creates a slot, and reports a
+//!    gap.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -62,7 +63,8 @@ impl Drop for HeldSlot {
 }
 
 impl Follower {
-    /// A feed leader of an earlier release cannot copy a slot, so each handover to it would be a gap.
+    /// A feed leader of an earlier release cannot copy a slot, so each handover to it would be a
+    /// gap.
     pub(super) fn needs_temporary_slot(&self, is_log_unlimited: bool) -> bool {
         is_log_unlimited && self.context.config.is_upgraded.load(Relaxed)
     }
@@ -106,8 +108,8 @@ impl Follower {
     }
 }
 
-/// Keeps the slot of a closed feed until the next feed leader ends its session. The feed's task sets
-/// the time limit.
+/// Keeps the slot of a closed feed until the next feed leader ends its session. The feed's task
+/// sets the time limit.
 pub(super) async fn await_successor(mut session: ReplicationSession, _held: HeldSlot) {
     while session.receive().await.is_ok() {}
 }

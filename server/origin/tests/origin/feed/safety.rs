@@ -157,8 +157,8 @@ async fn users_without_the_right_to_notify_can_write() {
     origin.close().await;
 }
 
-/// If the queue of notifications is full, commits fail. So former triggers send nothing when half of
-/// it is used, and the feed reports a gap, because it misses changes.
+/// If the queue of notifications is full, commits fail. So former triggers send nothing when half
+/// of it is used, and the feed reports a gap, because it misses changes.
 #[tokio::test]
 async fn a_crowded_notification_queue_is_a_gap_and_fails_no_commit() {
     let schema = "CREATE TABLE users (id int PRIMARY KEY, name text); INSERT INTO users VALUES (1, 'ann'); \
