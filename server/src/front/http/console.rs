@@ -1,7 +1,7 @@
 //! The console at `/`: an application for a browser, and the node's state as text for a terminal.
 //!
 //! The files in `console/web/` are served as they are, without a build step. They contain no data, and
-//! read the JSON API in [`views`].
+//! read the JSON API in [`mod@views`].
 
 mod keys;
 mod views;
