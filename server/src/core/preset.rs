@@ -25,7 +25,7 @@ impl Core {
         self.cluster.as_ref().is_some_and(has_preset)
     }
 
-    /// The end of the error `OOM`, for a user who has not chosen the limit or the policy.
+    /// The end of the error `OOM`, if the limit is automatic or the preset has set the policy.
     pub fn memory_hint(&self) -> Option<&'static str> {
         if self.settings.is_limit_automatic.load(Relaxed) {
             return Some(

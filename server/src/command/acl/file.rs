@@ -23,7 +23,7 @@ pub(crate) type FileUsers = BTreeMap<String, Arc<User>>;
 ///
 /// # Errors
 /// The first problem with its line. A file without users is refused: it may have been truncated, so
-/// it must not stand for a default user who may do everything.
+/// it must not stand for an unrestricted default user.
 /// The text has no password, so it may be logged.
 pub(crate) fn read(path: &Path, context: &RuleContext) -> Result<FileUsers, String> {
     let (mut text, shown) = (Vec::new(), path.display());
