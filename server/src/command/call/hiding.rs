@@ -137,7 +137,7 @@ fn admit(
     let origin = node.cache.origin.as_ref().filter(|_| key.db() == 0 && !session.caller.is_replaying);
     let Some(group) = origin.and_then(|origin| origin.cache_only_group(key.bytes())) else { return Ok(None) };
     let kind = node.cache.kind_of(key.bytes()).unwrap_or(KeyKind::Own);
-    let is_on_by_default = || node.member().is_none_or(|member| member.has_level(levels::READ_ONLY_ROWS));
+    let is_on_by_default = || node.has_level(levels::READ_ONLY_ROWS);
     let code = match (group.read_only(), kind) {
         (Some(true), _) => "ERR",
         (None, KeyKind::Row) if is_on_by_default() => "ERR",
