@@ -5,7 +5,6 @@
 
 pub mod client;
 
-use std::net::TcpStream;
 use std::time::Duration;
 
 use client::{Client, Replies, Request};
@@ -96,7 +95,8 @@ impl Sidecar {
             command.args(["--metrics-port", &metrics.to_string()]).args(args);
             (command, Port { number, metrics })
         };
-        let listens = |port: &Port| TcpStream::connect(loopback(port.metrics)).is_ok();
+        // The sidecar opens its ports one by one, and answers only when all are open.
+        let listens = |port: &Port| http::request(loopback(port.metrics), "GET", "/metrics", "").is_some();
         let started = ServerProcess::start("forebay sidecar", command, listens);
         let (process, port) = started.unwrap_or_else(|error| panic!("{error}"));
         Sidecar { process, port }
