@@ -257,7 +257,7 @@ fn forebay(binary: &Path, options: &ForebayOptions, directory: &Path) -> (Comman
 }
 
 /// Groups whose queries need no table. The last one matches `key:…`, the keys of string datasets.
-/// They accept writes, because the benchmarks write these keys.
+/// It accepts writes, because the benchmarks write these keys.
 const GROUPS: &str = r#"
 [[group]]
 name = "user"
@@ -265,7 +265,6 @@ key = "user:{id}"
 load = "SELECT 'user ' || $1 AS name"
 as = "hash"
 invalidated_by = []
-read_only = false
 
 [[group]]
 name = "product"
@@ -273,7 +272,6 @@ key = "product:{id}"
 load = "SELECT 'product ' || $1 AS name"
 as = "json"
 invalidated_by = []
-read_only = false
 ttl = "10m"
 
 [[group]]

@@ -28,6 +28,7 @@ use tokio::sync::{oneshot, watch};
 use crate::config::OriginConfig;
 use crate::config::diagnostic::Diagnostic;
 use crate::endpoint::Endpoint;
+use crate::group::dispatch::initials;
 use crate::group::key_types::KeyKind;
 use crate::group::served::{Groups, Queue, Rules, Served};
 use crate::group::usage::GroupUsage;
@@ -61,8 +62,9 @@ pub struct Origin {
     writes: AtomicBool,
     /// True if a group has `reads = "current"`.
     has_current_reads: AtomicBool,
-    /// True if a group refuses the writes that would hide its rows.
-    has_read_only: AtomicBool,
+    /// The first bytes of the keys of all groups that refuse the writes that would hide their rows.
+    /// A write of a key with another first byte does not look up its group.
+    guarded_initials: AtomicU64,
     /// True if changes can name parts of a group.
     has_parts: AtomicBool,
     /// See [`Origin::set_feed_choices`].
@@ -134,7 +136,7 @@ impl Origin {
                 has_groups: AtomicBool::new(false),
                 writes: AtomicBool::new(false),
                 has_current_reads: AtomicBool::new(false),
-                has_read_only: AtomicBool::new(false),
+                guarded_initials: AtomicU64::new(0),
                 has_parts: AtomicBool::new(false),
                 waiting: Arc::new(WaitingLoads::new(config.max_waiting_loads)),
                 window: window.map(Arc::new),
@@ -274,7 +276,14 @@ impl Origin {
     /// True if any group refuses the writes that would hide its rows.
     #[inline]
     pub fn has_read_only(&self) -> bool {
-        self.has_read_only.load(Relaxed)
+        self.guarded_initials.load(Relaxed) != 0
+    }
+
+    /// True if the group of `key` refuses the writes that would hide its rows.
+    #[inline]
+    pub fn guards(&self, key: &[u8]) -> bool {
+        self.guarded_initials.load(Relaxed) & initials(key) != 0
+            && self.groups.load().rules_of(key).is_some_and(|rules| rules.group.guards_rows())
     }
 
     /// True if changes can name parts of any group ([`crate::Keying`]).

@@ -98,6 +98,12 @@ impl Default for Dispatch {
     }
 }
 
+/// The first bytes that keys with this prefix can have, as a set in which four bytes share a bit.
+#[inline]
+pub(crate) fn initials(prefix: &[u8]) -> u64 {
+    prefix.first().map_or(u64::MAX, |byte| 1 << (byte % 64))
+}
+
 /// The node at the end of `prefix`. Missing nodes are added.
 fn grow(nodes: &mut Vec<TrieNode>, prefix: &[u8]) -> usize {
     prefix.iter().fold(0, |at, byte| {
@@ -142,6 +148,14 @@ mod tests {
         assert_eq!(group("x"), Some(3));
         assert_eq!(group("x:y"), None);
         assert_eq!(group(""), None);
+    }
+
+    #[test]
+    fn the_initials_of_a_pattern_include_those_of_its_keys() {
+        for (pattern, key) in [("user:{id}", "user:7"), ("{any}:cart", "7:cart"), ("é{id}", "é7")] {
+            assert_ne!(initials(KeyPattern::parse(pattern).unwrap().prefix()) & initials(key.as_bytes()), 0, "{key}");
+        }
+        assert_eq!(initials(b"user:") & initials(b"session:7"), 0);
     }
 
     #[test]

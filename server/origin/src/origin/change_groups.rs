@@ -16,6 +16,7 @@ use crate::config::OriginConfig;
 use crate::config::diagnostic::Diagnostic;
 use crate::endpoint::ReturnPolicy;
 use crate::group::diagnostics::diagnostics_of;
+use crate::group::dispatch::initials;
 use crate::group::feed_choice::FeedChoices;
 use crate::group::served::{Queue, Rules, Served, Unfollowed};
 use crate::group::text::length;
@@ -91,7 +92,8 @@ impl Origin {
             let gone: Vec<_> =
                 before.all().iter().filter(|served| after.served(served.id).is_none()).map(Arc::clone).collect();
             self.has_groups.store(!after.is_empty(), Relaxed);
-            self.has_read_only.store(after.iter().any(GroupConfig::guards_rows), Relaxed);
+            let guarded = after.iter().filter(|group| group.guards_rows());
+            self.guarded_initials.store(guarded.fold(0, |set, group| set | initials(group.key.prefix())), Relaxed);
             self.has_current_reads.store(after.iter().any(|group| group.reads == Reads::Current), Relaxed);
             self.writes.store(after.iter().any(|group| group.write != WriteStrategy::None), Relaxed);
             self.groups.store(Arc::new(after));

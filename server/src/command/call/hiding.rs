@@ -32,7 +32,10 @@ impl KeyedRequest<'_> {
         keyspace: &mut Keyspace<'_>,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
-        if self.command.may_hide_rows && node.cache.origin.as_ref().is_some_and(|origin| origin.has_read_only()) {
+        if self.command.may_hide_rows
+            && let Some(origin) = &node.cache.origin
+            && self.keys.iter().any(|key| origin.guards(key.bytes()))
+        {
             self.for_each_row(node, session, keyspace, |_, _, _| {})?;
         }
         let before = keyspace.first_changes();
