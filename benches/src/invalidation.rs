@@ -22,7 +22,7 @@ pub(crate) fn sync() {
     for feed in ["wal", "notify"] {
         let database = Database::start(&products::table(2));
         let groups = products::invalidated_group(&format!("feed = '{feed}'"));
-        let cluster = Cluster::start(ClusterOptions::default().in_front_of(&database.url(), &groups));
+        let cluster = Cluster::start(ClusterOptions::with_defaults().in_front_of(&database.url(), &groups));
         cluster.await_feed(feed);
         let (mut psql, round_trip) = (Psql::open(&database.url()), round_trip(&database));
         for node in &cluster.nodes {

@@ -72,6 +72,7 @@ impl<'w> Stage<'w> {
             let cluster = Cluster::start(ClusterOptions {
                 nodes: if route == Route::ThreeNodes { 3 } else { 1 },
                 config,
+                has_defaults: true,
                 ..options
             });
             cluster.await_feed("wal");
