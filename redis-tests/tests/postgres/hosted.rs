@@ -84,13 +84,15 @@ fn a_node_works_with_forced_tls_and_a_token_in_a_file() {
     let directory = tempfile::tempdir().unwrap();
     let token = directory.path().join("token");
     std::fs::write(&token, "token\n").unwrap();
-    let url =
-        format!("{}&sslmode=verify-full&sslrootcert={certificate}&channel_binding=require", as_app(&database.url()));
+    let url = format!(
+        "{}&sslmode=require&sslrootcert={certificate}&channel_binding=require&keepalives=1",
+        as_app(&database.url())
+    );
     let mut node =
         start(&url, &format!("{GROUPS}{FOLLOWED}"), &[("FOREBAY_ORIGIN_PASSWORD_FILE", token.to_str().unwrap())]);
     assert_loads_writes_and_follows(&database, &node);
     let log = node.process().output();
-    assert!(log.contains("the URL's parameter `channel_binding` has no effect"), "{log}");
+    assert!(log.contains("the URL's parameter `keepalives` has no effect"), "{log}");
 }
 
 #[test]

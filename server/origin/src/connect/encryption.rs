@@ -50,6 +50,13 @@ impl Encryption {
             }
             _ => mode,
         };
+        // Forebay has no channel binding, so the certificate must prove the server's identity.
+        let demands = [("channel_binding", "require"), ("sslaccept", "strict")];
+        let demands_identity = demands.iter().any(|(name, value)| given.take(name).is_some_and(|it| it == *value));
+        let mode = match mode {
+            PgSslMode::Allow | PgSslMode::Prefer | PgSslMode::Require if demands_identity => PgSslMode::VerifyFull,
+            _ => mode,
+        };
         let default_root = default_root(environment).filter(|_| root.is_none() && !trusts_system);
         let verify = match mode {
             PgSslMode::VerifyFull => Verify::Name,

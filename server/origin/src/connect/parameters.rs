@@ -1,7 +1,7 @@
 //! The meaning of a URL's parameters, as libpq and Prisma define them.
 //!
 //! A parameter without an effect causes a warning and no refusal, so that the application's own URL
-//! can be used as it is.
+//! can be used as it is. The exception is a misspelling of one of [`DECISIVE`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ use crate::config::diagnostic::nearest;
 const DEFAULT_PORT: u16 = 5432;
 
 /// The parameters that have an effect, each with libpq's environment variable for its default.
-const KNOWN: [(&str, Option<&str>); 24] = [
+const KNOWN: [(&str, Option<&str>); 26] = [
     ("host", Some("PGHOST")),
     ("hostaddr", Some("PGHOSTADDR")),
     ("port", Some("PGPORT")),
@@ -42,11 +42,17 @@ const KNOWN: [(&str, Option<&str>); 24] = [
     ("sslrootcert", Some("PGSSLROOTCERT")),
     ("sslcert", Some("PGSSLCERT")),
     ("sslkey", Some("PGSSLKEY")),
+    ("channel_binding", Some("PGCHANNELBINDING")),
+    ("sslaccept", None),
     ("schema", None),
     ("pgbouncer", None),
     ("connection_limit", None),
     ("statement-cache-capacity", None),
 ];
+
+/// Without one of these parameters, Forebay could read other rows or trust another server.
+const DECISIVE: [&str; 8] =
+    ["dbname", "options", "schema", "search_path", "sslmode", "sslrootcert", "target_session_attrs", "timezone"];
 
 /// Returns the value of an environment variable.
 pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -181,13 +187,18 @@ impl Given {
             given.values.extend(variable.and_then(environment).map(|value| (name, value)));
         }
         for (name, value) in parameters {
+            if let Some(meant) =
+                nearest(&name.to_lowercase(), &DECISIVE).filter(|_| !is_known(&name) && !value.is_empty())
+            {
+                return Err(format!("it has the unknown parameter `{name}`: did you mean `{meant}`?"));
+            }
             given.set(&name, value);
         }
         Ok(given)
     }
 
     fn set(&mut self, name: &str, value: String) {
-        if let Some(setting) = name.strip_prefix("options[").and_then(|rest| rest.strip_suffix(']')) {
+        if let Some(setting) = usual_name(name).strip_prefix("options[").and_then(|rest| rest.strip_suffix(']')) {
             let option = format!("{setting}={value}").replace('\\', r"\\").replace(' ', r"\ ");
             return self.set("options", format!("-c {option}"));
         }
@@ -266,7 +277,7 @@ impl Given {
 
 /// True if the parameter has an effect.
 pub(super) fn is_known(name: &str) -> bool {
-    name.starts_with("options[") || KNOWN.iter().any(|(known, _)| *known == usual_name(name))
+    usual_name(name).starts_with("options[") || KNOWN.iter().any(|(known, _)| *known == usual_name(name))
 }
 
 /// An invalid value for a message.
@@ -291,6 +302,7 @@ fn usual_name(name: &str) -> &str {
         "ssl-cert" => "sslcert",
         "ssl-key" => "sslkey",
         "TimeZone" => "timezone",
+        "search_path" | "currentSchema" => "options[search_path]",
         name => name,
     }
 }
@@ -302,9 +314,7 @@ fn replacement(name: &str) -> String {
         ("pool_timeout" | "socket_timeout" | "statement_timeout", _) => "use --origin-load-timeout".to_owned(),
         ("max_connection_lifetime", _) => "use --origin-max-lifetime".to_owned(),
         ("max_idle_connection_lifetime", _) => "use --origin-idle-timeout".to_owned(),
-        ("channel_binding" | "sslaccept", _) => "sslmode=verify-full checks the server's identity".to_owned(),
         ("sslidentity" | "sslpassword", _) => "give unencrypted PEM files as sslcert and sslkey".to_owned(),
-        ("search_path" | "currentSchema", _) => "write schema=NAME".to_owned(),
         (_, Some(meant)) => format!("did you mean `{meant}`?"),
         (_, None) => "remove it; write a setting of the session as options=-c%20NAME%3DVALUE".to_owned(),
     }
@@ -370,11 +380,39 @@ mod tests {
     }
 
     #[test]
+    fn the_search_paths_of_other_drivers_take_effect() {
+        for name in ["search_path", "currentSchema"] {
+            let read = parsed(&format!("postgres://db?{name}=tenant,public"));
+            assert_eq!((read.options.as_deref(), read.warnings), (Some("-c search_path=tenant,public"), Vec::new()));
+        }
+    }
+
+    #[test]
+    fn a_misspelling_is_refused_if_it_changes_the_rows_or_the_trusted_server() {
+        for (name, meant) in [("sslmod", "sslmode"), ("sslMode", "sslmode"), ("searchpath", "search_path")] {
+            let problem = Parameters::parse(&format!("postgres://db?{name}=x"), &|_| None).unwrap_err();
+            assert!(problem.ends_with(&format!("`{name}`: did you mean `{meant}`?")), "{problem}");
+        }
+        for name in ["sslcrl", "sslsni", "sslcertmode", "gssencmode", "ApplicationName", "keepalives", "service"] {
+            assert_eq!(parsed(&format!("postgres://db?{name}=x")).warnings.len(), 1, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_demand_for_the_servers_identity_verifies_its_certificate() {
+        let encryption = |query: &str| format!("{:?}", parsed(&format!("postgres://db?{query}")).encryption);
+        for query in ["channel_binding=require", "sslmode=require&channel_binding=require", "sslaccept=strict"] {
+            assert_eq!(encryption(query), encryption("sslmode=verify-full"), "{query}");
+        }
+        assert_eq!(encryption("channel_binding=disable&sslaccept=accept_invalid_certs"), encryption("sslmode=prefer"));
+    }
+
+    #[test]
     fn a_parameter_without_effect_is_named_and_its_value_is_not() {
-        let read = parsed("postgres://ann:hunter2@db?sslmod=require&sslpassword=hunter2&target_session_attrs=writer");
+        let read = parsed("postgres://ann:hunter2@db?connect_timeot=1&sslpassword=hunter2&target_session_attrs=writer");
         let warnings: Vec<String> =
             read.warnings.iter().map(|found| format!("{}: {}", found.problem, found.hint)).collect();
-        assert_eq!(warnings[0], "the URL's parameter `sslmod` has no effect: did you mean `sslmode`?");
+        assert_eq!(warnings[0], "the URL's parameter `connect_timeot` has no effect: did you mean `connect_timeout`?");
         assert!(warnings[1].contains("`sslpassword`") && warnings[2].contains("`writer`"), "{warnings:?}");
         assert!(!format!("{read:?}").contains("hunter2"));
     }
