@@ -125,13 +125,36 @@ pub fn copy_aside(path: &Path) -> io::Result<()> {
     copied.and_then(|()| sync_directory_of(path)).inspect_err(|_| drop(fs::remove_file(&aside)))
 }
 
+/// Renames all files `*.SUFFIX` in the directory of `file` to `*.SUFFIX-TIME`, with one time, so that
+/// other files can take their names.
+///
+/// # Errors
+/// When the directory cannot be read or changed.
+pub fn date_files_beside(file: &Path, suffix: &str, is_ours: impl Fn(&str) -> bool) -> io::Result<()> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(directory_of(file))? {
+        let entry = entry?;
+        let is_named = |name: &str| is_ours(name) && name.rsplit('.').next() == Some(suffix);
+        paths.extend(entry.file_name().to_str().is_some_and(is_named).then(|| entry.path()));
+    }
+    let dated = |path: &Path, time: u128| path.with_extension(format!("{suffix}-{time}"));
+    let mut time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    while paths.iter().any(|path| dated(path, time).exists()) {
+        time += 1;
+    }
+    paths.iter().try_for_each(|path| fs::rename(path, dated(path, time)))
+}
+
 /// Waits until the name of a new file is on disk.
 ///
 /// # Errors
 /// When the directory cannot be opened or synced.
 pub fn sync_directory_of(file: &Path) -> io::Result<()> {
-    let directory = file.parent().filter(|directory| !directory.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+    File::open(directory_of(file))?.sync_all()
+}
+
+fn directory_of(file: &Path) -> &Path {
+    file.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// True if a write has failed because the disk or the user's quota is full.

@@ -140,6 +140,11 @@ fn size_of_segment(directory: &Path, number: u64) -> u64 {
     fs::metadata(path_of(directory, number)).map_or(0, |metadata| metadata.len())
 }
 
+/// True if the directory has a segment.
+pub fn exist(directory: &Path) -> bool {
+    !numbers(directory).is_empty()
+}
+
 /// The numbers of the directory's segments, in ascending order.
 fn numbers(directory: &Path) -> Vec<u64> {
     let names = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.file_name());

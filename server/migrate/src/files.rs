@@ -98,7 +98,8 @@ impl<'f> RdbFile<'f> {
             Ok(())
         })?;
         let is_beside = |name: String| self.path.with_file_name(name).exists();
-        if log.is_some_and(|log| is_beside(format!("{log}.unused")) || is_beside(log)) {
+        let suffix = self.path.extension().unwrap_or_default().display();
+        if log.is_some_and(|log| is_beside(format!("{log}.{suffix}")) || is_beside(log)) {
             let problem = format!("{} lacks the writes in the files {OWN_LOG}.* next to it", self.path.display());
             return Err(refused(problem, FROM_OWN_LOG));
         }

@@ -169,6 +169,23 @@ fn a_log_that_exceeds_a_smaller_memory_limit_is_kept() {
 }
 
 #[test]
+fn files_that_are_set_aside_replace_no_earlier_ones() {
+    let (data, rescue, value) = (TempDir::new().unwrap(), TempDir::new().unwrap(), "v".repeat(100_000));
+    let node = start(data.path(), &format!("{ALWAYS} --auto-aof-rewrite-percentage 0"));
+    node.connect().run_all((0..500).map(|key| format!("SET {key} {value}")));
+    node.connect().run_all((500..600).map(|key| format!("SET {key} {value} EX 1000")));
+    drop(node);
+    for _ in 0..2 {
+        let node = start(data.path(), &format!("{ALWAYS} --maxmemory 32mb"));
+        let mut client = node.connect();
+        client.await_reply("DBSIZE", &Reply::Integer(500));
+        assert_eq!(client.command("SAVE"), Reply::ok());
+    }
+    copy_without(".unused-", data.path(), rescue.path());
+    assert_eq!(start(rescue.path(), "").connect().command("DBSIZE"), Reply::Integer(600));
+}
+
+#[test]
 fn a_snapshot_and_log_that_were_set_aside_are_loaded_under_their_old_names() {
     let data = TempDir::new().unwrap();
     let node = start(data.path(), ALWAYS);

@@ -50,13 +50,10 @@ pub fn recover(directory: &Path, first: u64, on_damage: impl FnOnce(), mut visit
     Recovered { end, was_damaged, is_cut: cut.is_ok() }
 }
 
-/// Adds a suffix to the names of all segments, because their snapshot is not used. They replace earlier
-/// ones with this suffix. Returns true if there were any.
+/// Adds a suffix to the names of all segments, because their snapshot is not used. Returns true if
+/// there were any.
 pub fn set_aside(directory: &Path, suffix: &str) -> bool {
     let numbers = numbers(directory);
-    if !numbers.is_empty() {
-        remove_earlier(directory, suffix);
-    }
     for path in numbers.iter().map(|number| path_of(directory, *number)) {
         if let Err(error) = fs::rename(&path, files::with_suffix(&path, suffix)) {
             error!("{} is not used, and could not be renamed: {error}", path.display());
@@ -65,12 +62,11 @@ pub fn set_aside(directory: &Path, suffix: &str) -> bool {
     !numbers.is_empty()
 }
 
-/// Keeps the log from `first` to `end` also under names with a suffix, in place of earlier ones.
+/// Keeps the log from `first` to `end` also under names with a suffix.
 ///
 /// # Errors
 /// When a file cannot be copied.
 pub fn keep_copy(directory: &Path, first: u64, end: LogOffset, suffix: &str) -> io::Result<()> {
-    remove_earlier(directory, suffix);
     for number in first..=end.segment {
         let path = path_of(directory, number);
         let aside = files::with_suffix(&path, suffix);
@@ -83,16 +79,6 @@ pub fn keep_copy(directory: &Path, first: u64, end: LogOffset, suffix: &str) -> 
         }
     }
     Ok(())
-}
-
-fn remove_earlier(directory: &Path, suffix: &str) {
-    let is_earlier =
-        |name: &str| name.starts_with(FILE) && name.strip_suffix(suffix).is_some_and(|it| it.ends_with('.'));
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        if entry.file_name().to_str().is_some_and(is_earlier) {
-            let _kept = remove(&entry.path());
-        }
-    }
 }
 
 /// True if the disk once had more of the log than the valid frames up to `valid`.

@@ -96,6 +96,7 @@ fn is_ours(name: &str) -> bool {
         matches!(suffix, "new" | "mark" | "summary" | CLUSTER_SUFFIX | snapshot::UNUSED | snapshot::ONLY_COPY)
             || has_time(suffix, DAMAGED)
             || has_time(suffix, SAVED_GROUPS)
+            || has_time(suffix, snapshot::UNUSED)
     };
     let are_suffixes = |rest: &str| rest.strip_prefix('.').is_some_and(|rest| rest.split('.').all(is_suffix));
     let behind_number = name.strip_prefix(segments::FILE).and_then(|rest| rest.strip_prefix('.'));

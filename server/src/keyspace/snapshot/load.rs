@@ -1,11 +1,11 @@
 //! Decides which slots come from the snapshot and its append-only log, and what becomes of files that
 //! cannot be used. Reading blocks, so it runs on a thread of its own.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
+use std::{fs, io};
 
 use forebay_cluster::state::{ClusterState, Position, SlotSet, SnapshotMark};
 use forebay_cluster::{SLOT_COUNT, files};
@@ -15,7 +15,7 @@ use tracing::{error, info, warn};
 use super::head::{FOREIGN, Unreadable};
 use super::only_copy;
 use super::reader::{Contents, Reader};
-use super::{FileHead, Snapshots, UNUSED, head};
+use super::{FILE, FileHead, Snapshots, UNUSED, head};
 use crate::base::{budget, memory};
 use crate::redis::scripts;
 use crate::replication::Host;
@@ -46,7 +46,7 @@ pub fn open(snapshots: &Snapshots) {
 fn open_log(snapshots: &Snapshots, path: &Path) {
     let (Some(log), head) = (&snapshots.log, snapshots.file.lock().clone()) else { return };
     let Some(start) = head.and_then(|head| head.log) else {
-        if set_aside_log(snapshots) {
+        if set_aside_log(snapshots, path) {
             error!(
                 "the snapshot of the append-only log is missing, so this node starts without the log's keys. The log is \
                  kept as {}.*.{UNUSED}",
@@ -221,8 +221,8 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
 /// Gives the files a second name, because the next save lacks the keys that are evicted.
 fn keep_oversized(snapshots: &Snapshots, path: &Path, head: &FileHead) {
     let aside = files::with_suffix(path, UNUSED);
-    let _missing = fs::remove_file(&aside);
-    let linked = fs::hard_link(path, &aside).or_else(|_| fs::copy(path, &aside).map(drop));
+    let link = |()| fs::hard_link(path, &aside).or_else(|_| fs::copy(path, &aside).map(drop));
+    let linked = date_unused_files(path).and_then(link);
     let log = snapshots.log.as_ref().zip(head.log);
     let keep_log = |()| log.map_or(Ok(()), |(log, start)| log.keep_copy(start.segment, UNUSED));
     let kept = match linked.and_then(keep_log).and_then(|()| files::sync_directory_of(path)) {
@@ -236,7 +236,7 @@ fn set_aside_damaged(snapshots: &Snapshots, path: &Path, problem: &Unreadable) {
     only_copy::refuse_to_go_on(snapshots, format_args!("the snapshot {} cannot be used: {problem}", path.display()));
     *snapshots.file.lock() = None;
     snapshots.damaged.fetch_add(1, Relaxed);
-    let log = set_aside_log(snapshots).then(|| format!(", and its log as {}.*.{UNUSED}", segments::FILE));
+    let log = set_aside_log(snapshots, path).then(|| format!(", and its log as {}.*.{UNUSED}", segments::FILE));
     let kept = match files::move_aside(path) {
         Ok(aside) => format!("It is kept as {}{}", aside.display(), log.unwrap_or_default()),
         Err(error) => format!("It could not be kept aside ({error}), so copy it before the next save"),
@@ -244,9 +244,19 @@ fn set_aside_damaged(snapshots: &Snapshots, path: &Path, problem: &Unreadable) {
     error!("the snapshot {} cannot be used: {problem}. {kept}. This node continues without its keys", path.display());
 }
 
-/// True if there was a log.
-fn set_aside_log(snapshots: &Snapshots) -> bool {
+/// True if there was a log beside the snapshot at `path`.
+fn set_aside_log(snapshots: &Snapshots, path: &Path) -> bool {
+    if path.parent().is_some_and(segments::exist)
+        && let Err(error) = date_unused_files(path)
+    {
+        error!("the files *.{UNUSED} beside {} could not be renamed: {error}", path.display());
+    }
     snapshots.log.as_ref().is_some_and(|log| log.set_aside(UNUSED))
+}
+
+/// Frees the names of the files that were set aside before, because they may have the only copy of a key.
+fn date_unused_files(path: &Path) -> io::Result<()> {
+    files::date_files_beside(path, UNUSED, |name| name.starts_with(FILE) || name.starts_with(segments::FILE))
 }
 
 /// The end of a sentence that names an unused snapshot.
@@ -261,15 +271,14 @@ fn way_to_the_keys(has_log: bool) -> String {
     )
 }
 
-/// Renames the file, so that no save replaces it. It replaces an earlier unused file.
+/// Renames the file, so that no save replaces it.
 pub(super) fn set_aside_unused(snapshots: &Snapshots, reason: &str) {
     let (Some(path), Some(_)) = (&snapshots.path, snapshots.file.lock().take()) else { return };
     only_copy::update(snapshots);
     let aside = files::with_suffix(path, UNUSED);
-    // A rename does nothing if this name is a link to the same file.
-    let _missing = fs::remove_file(&aside);
-    let way = way_to_the_keys(set_aside_log(snapshots));
-    match fs::rename(path, &aside).and_then(|()| files::sync_directory_of(path)) {
+    let dated = date_unused_files(path);
+    let way = way_to_the_keys(set_aside_log(snapshots, path));
+    match dated.and_then(|()| fs::rename(path, &aside)).and_then(|()| files::sync_directory_of(path)) {
         Ok(()) => warn!("the snapshot is set aside, because {reason}. It is kept as {}{way}", aside.display()),
         Err(error) => error!("{} is not used, because {reason}, and could not be renamed: {error}", path.display()),
     }
