@@ -113,6 +113,15 @@ fn a_list_is_completed_and_a_group_without_one_is_followed() {
 }
 
 #[test]
+fn a_list_does_not_keep_a_value_that_depends_on_the_clock() {
+    let timed = ("timed:{id}", "id = $1 AND current_date IS NOT NULL", "['users(id)']");
+    let shop = Shop::new();
+    let (_node, mut client) = shop.start(&groups(&[USER, timed]), &[]);
+    client.await_reply("TTL user:1", &Reply::Integer(-1));
+    assert!(matches!(client.command("TTL timed:1"), Reply::Integer(0..=10)));
+}
+
+#[test]
 fn feed_and_loads_move_to_a_replaced_file() {
     let (shop, other) = (Shop::new(), Shop::new());
     let link = Shop { file: shop.file.with_file_name("current.db"), ..Shop::new() };

@@ -68,6 +68,33 @@ fn groups_are_followed_by_triggers_until_the_database_allows_its_log() {
 }
 
 #[test]
+fn a_list_does_not_keep_a_value_that_depends_on_the_clock() {
+    let database = Database::start(SCHEMA);
+    let group = |(name, condition, more)| {
+        let load = format!("SELECT name FROM users WHERE id = $1 AND {condition}");
+        let settings = format!("as = 'string'\ninvalidated_by = ['users(id)']\n{more}");
+        format!("[[group]]\nname = '{name}'\nkey = '{name}:{{id}}'\nload = '{load}'\n{settings}\n")
+    };
+    let groups = [
+        ("function", "now() IS NOT NULL", ""),
+        ("keyword", "current_date IS NOT NULL", ""),
+        ("timed", "now() IS NOT NULL", "ttl = '1h'"),
+        ("timeless", "true", ""),
+    ];
+    let node = Forebay::with_database(&database, &groups.map(group).concat(), &[]);
+    let mut client = node.connect();
+    client.await_reply("FOREBAY.SYNC", &Reply::ok());
+    client.await_reply("TTL timeless:1", &Reply::Integer(-1));
+    for key in ["function:1", "keyword:1"] {
+        assert!(matches!(client.command(&format!("TTL {key}")), Reply::Integer(0..=10)), "{key}");
+    }
+    assert!(matches!(client.command("TTL timed:1"), Reply::Integer(3000..)));
+    database.sql("UPDATE users SET name = 'Eva'");
+    assert_eq!(client.command("FOREBAY.SYNC"), Reply::ok());
+    assert_eq!(client.command("GET function:1"), Reply::bulk("Eva"));
+}
+
+#[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn all_nodes_use_the_feed_that_the_feed_leader_has_chosen() {
     let database = Database::start_with(SCHEMA, &[("wal_level", "replica")]);

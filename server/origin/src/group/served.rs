@@ -129,6 +129,11 @@ impl Rules {
         self.derived.as_ref().map(|derived| &derived.keying).filter(|keying| !keying.is_plain())
     }
 
+    /// True if the group's values change as time passes, and it has no `ttl` for that.
+    pub fn lacks_ttl(&self) -> bool {
+        self.group.ttl.is_none() && self.derived.as_ref().is_some_and(|derived| derived.keying.reads_clock)
+    }
+
     /// The lifetime of a new entry with a value. `None`: until it is evicted or invalidated.
     pub fn ttl(&self) -> Option<Duration> {
         self.group.ttl.into_iter().chain(self.unfollowed_ttl).min()

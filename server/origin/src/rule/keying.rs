@@ -57,9 +57,13 @@ pub struct Keying {
     /// The kinds of parts in which some captures are folded, by their indexes.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub folded: BTreeSet<(Open, BTreeMap<usize, Fold>)>,
-    /// All kinds of parts, if the key has an array. Nodes before version 0.13 ignore this field.
+    /// All kinds of parts, if the key has an array.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub of_arrays: BTreeSet<(Open, BTreeMap<usize, Fold>)>,
+    /// True if the group has a list, and its query reads the clock. No change names its keys when
+    /// time passes, so its entries must expire.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_clock: bool,
     /// True if nodes keep the group's [`group_index`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_group_index: bool,

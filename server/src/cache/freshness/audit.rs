@@ -158,7 +158,8 @@ fn comparable(rules: &Rules, value: Option<Value>) -> Option<Value> {
 /// The feed that promises to keep a group fresh. `None` if the group may rely on its TTL, or has no
 /// barriers.
 fn feed_of(rules: &Rules) -> Option<Feed> {
-    let is_complete = rules.group.ttl.is_none() || rules.derived.as_ref().is_some_and(|derived| derived.is_complete);
+    let has_no_ttl = rules.group.ttl.is_none() && !rules.lacks_ttl();
+    let is_complete = has_no_ttl || rules.derived.as_ref().is_some_and(|derived| derived.is_complete);
     let is_refused = rules.group.is_learned() && !rules.is_covered();
     rules.group.change_feed().filter(|feed| *feed != Feed::Kafka && is_complete && !is_refused)
 }

@@ -73,13 +73,13 @@ pub fn check(cache: &Cache, now: UnixMillis) {
     }
 }
 
-/// The longest lifetime of a group's new entries. `None` while a feed follows the group.
+/// The longest lifetime of a group's new entries. `None` while a feed reports all its changes.
 pub(super) fn longest_lifetime(cache: &Cache, rules: &Rules) -> Option<Duration> {
     rules.unfollowed_ttl.or_else(|| {
         let (origin, feed) = (cache.origin.as_ref()?, rules.group.change_feed()?);
         let is_elsewhere = || MARKED.contains(&feed) && origin.loads_are_unfollowed();
         let has_lapsed = cache.freshness.watermarks.has_lapsed_for(feed, rules.stale_if_error);
-        (has_lapsed || is_elsewhere()).then(|| origin.unfollowed_ttl())
+        (has_lapsed || rules.lacks_ttl() || is_elsewhere()).then(|| origin.unfollowed_ttl())
     })
 }
 

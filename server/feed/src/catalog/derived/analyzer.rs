@@ -110,7 +110,6 @@ impl QueryAnalyzer {
         let tokens = query.tokens();
         let captures = captures().map(|(number, of)| CaptureType {
             spelling: of.map_or(Spelling::Ambiguous, |of| Spelling::of(&of.name, of.is_enum)),
-            is_enum: of.is_some_and(|of| of.is_enum),
             is_list: of.is_some_and(|of| of.is_list),
             is_in_array: group.key.is_array(),
             is_checked_for_time: is_checked_for_time(&tokens, number),

@@ -53,6 +53,8 @@ struct Attempt {
     /// After a failure, these are the former rules. So the feed keeps its triggers and tables.
     /// `None` for a list that needs no further rules.
     analysis: Option<Analysis>,
+    /// See [`Keying::reads_clock`]. After a failure, this is the former value.
+    reads_clock: bool,
     failure: Option<SessionError>,
 }
 
@@ -96,7 +98,8 @@ impl Deriver {
     /// The part of the rules that every node needs, for a result of [`Self::with_rules`]. `remarks`
     /// are the feed's problems with the group.
     pub(crate) fn derived<'f>(&self, group: &GroupConfig, remarks: impl Iterator<Item = &'f Diagnostic>) -> Derived {
-        let mut keying = Keying::default();
+        let reads_clock = self.attempts.get(&group.name).is_some_and(|attempt| attempt.reads_clock);
+        let mut keying = Keying { reads_clock, ..Keying::default() };
         for rule in &group.invalidated_by {
             if group.key.is_array() && !rule.is_of_whole_group() {
                 keying.of_arrays.insert((rule.open, rule.refinement.folds.clone()));
@@ -170,7 +173,10 @@ impl Deriver {
                 walked = walked
                     .and_then(|it| self.refusal(&it).map_or(Ok(it), |reason| Err(SessionError::unfit(reason, ""))));
             }
-            let former = self.attempts.remove(&group.name).and_then(|attempt| attempt.analysis);
+            let former = self.attempts.remove(&group.name);
+            let has_read_clock = former.as_ref().is_some_and(|attempt| attempt.reads_clock);
+            let reads_clock = walked.as_ref().map_or(has_read_clock, |it| it.reads_clock && !group.is_auto);
+            let former = former.and_then(|attempt| attempt.analysis);
             let (analysis, failure) = match walked {
                 Ok(walked) => (missing_rules(group, &walked), None),
                 Err(error) => (former.or_else(|| group.is_auto.then(Analysis::default)), Some(error)),
@@ -178,7 +184,8 @@ impl Deriver {
             if let Some(error @ SessionError::Unreachable(_)) = &failure {
                 analyzer = Err(error.clone());
             }
-            self.attempts.insert(group.name.clone(), Attempt { group: (*group).clone(), sum: *sum, analysis, failure });
+            let attempt = Attempt { group: (*group).clone(), sum: *sum, analysis, reads_clock, failure };
+            self.attempts.insert(group.name.clone(), attempt);
         }
         if let Ok(analyzer) = analyzer {
             analyzer.close().await;

@@ -30,6 +30,9 @@ const NOT_OF_SERVER: [&str; 2] = ["pg_lsn", "pg_size_"];
 const EXTENSIONS: &str = "_int btree_gin btree_gist citext cube earthdistance fuzzystrmatch hstore intarray isn ltree \
     pg_trgm pgcrypto postgis seg unaccent uuid-ossp vector";
 
+/// The functions that return the current time.
+const CLOCKS: &str = "clock_timestamp now statement_timestamp timeofday transaction_timestamp";
+
 /// The input functions that read the clock for a text such as `today`.
 const INPUTS_OF_TIMES: &str = "date_in time_in timestamp_in timestamptz_in timetz_in";
 
@@ -73,6 +76,11 @@ pub(super) fn of_builtin(name: &str, volatility: char, arguments: usize) -> Depe
         _ if name.starts_with("pg_advisory_xact_lock") => Dependence::Lock,
         _ => Dependence::Unknown,
     }
+}
+
+/// True for one of Postgres' own functions whose result changes as time passes.
+pub(super) fn reads_clock(name: &str, arguments: usize) -> bool {
+    has(CLOCKS, name) || name == "age" && arguments == 1
 }
 
 /// True for the name of a known extension, or of its library, such as `$libdir/postgis-3`.

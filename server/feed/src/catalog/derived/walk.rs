@@ -56,6 +56,8 @@ pub(super) struct Walked {
     pub(super) facts: Facts,
     /// The parts of the query whose changes no feed reports.
     pub(super) blind_spots: BTreeSet<String>,
+    /// True if one of the blind spots is the current time.
+    pub(super) reads_clock: bool,
     /// The tables of which row-level security hides every row.
     pub(super) hidden: BTreeSet<String>,
     /// The parts of the query whose results can differ between roles or sessions.
@@ -106,7 +108,6 @@ pub(super) struct Parsed {
 
 pub(super) struct CaptureType {
     pub(super) spelling: Spelling,
-    pub(super) is_enum: bool,
     /// True if the other fields describe the elements of an array.
     pub(super) is_list: bool,
     /// True for an element of a key's array, which can be NULL.

@@ -71,8 +71,12 @@ impl SqliteCatalog {
         database: &mut SqliteDatabase,
         group: &GroupConfig,
     ) -> Result<Vec<Invalidation>, SessionError> {
-        let mut rules = if group.is_auto { derive(database, group).await? } else { complete(database, group).await? };
         let mut derived = Derived::default();
+        let mut rules = if group.is_auto {
+            derive(database, group).await?
+        } else {
+            complete(database, group, &mut derived.keying).await?
+        };
         for rule in &mut rules {
             let followed = follow(&mut self.tables, database, &rule.table).await?;
             *rule = respell(rule, &followed.table)?;
@@ -106,13 +110,18 @@ async fn derive(database: &mut SqliteDatabase, group: &GroupConfig) -> Result<Ve
 
 /// The group's list, and a rule for each table of its query that the list lacks. The check of the
 /// list explains a missing table better than the query's error does.
-async fn complete(database: &mut SqliteDatabase, group: &GroupConfig) -> Result<Vec<Invalidation>, SessionError> {
-    let tables = match inputs_of(database, group).await {
-        Err(SessionError::Statement { .. } | SessionError::Unfit { .. }) => BTreeSet::new(),
-        inputs => inputs?.tables,
+async fn complete(
+    database: &mut SqliteDatabase,
+    group: &GroupConfig,
+    keying: &mut Keying,
+) -> Result<Vec<Invalidation>, SessionError> {
+    let inputs = match inputs_of(database, group).await {
+        Err(SessionError::Statement { .. } | SessionError::Unfit { .. }) => QueryInputs::default(),
+        inputs => inputs?,
     };
+    keying.reads_clock = inputs.reads_clock;
     let is_lacking = |name: &String| !group.invalidated_by.iter().any(|it| it.table.name.eq_ignore_ascii_case(name));
-    let lacking = tables.into_iter().filter(is_lacking).map(any_change_of);
+    let lacking = inputs.tables.into_iter().filter(is_lacking).map(any_change_of);
     Ok(group.invalidated_by.iter().cloned().chain(lacking).collect())
 }
 

@@ -93,6 +93,8 @@ pub(super) struct QueryInputs {
     pub(super) tables: BTreeSet<String>,
     /// An input whose changes no trigger reports.
     pub(super) blind_spot: Option<String>,
+    /// True if it calls a function that may read the clock. Any of its arguments can be `'now'`.
+    pub(super) reads_clock: bool,
 }
 
 impl SqliteTable {
@@ -180,7 +182,10 @@ impl QueryInputs {
                     inputs.tables.extend(tables.into_iter().map(|(name,)| name));
                 }
                 "VOpen" => inputs.blind_spot = Some("a virtual table".to_owned()),
-                "Function" if VOLATILE.contains(&function) => inputs.blind_spot = Some(format!("{function}()")),
+                "Function" if VOLATILE.contains(&function) => {
+                    inputs.reads_clock |= !function.starts_with("random");
+                    inputs.blind_spot = Some(format!("{function}()"));
+                }
                 _ => {}
             }
         }

@@ -75,16 +75,15 @@ impl<'t> Walk<'t> {
     }
 
     /// The term of an expression that is a capture, and is NULL only if the key says so. The column
-    /// of a subquery can be NULL anyway, and nodes before version 0.13 cache rows for an unknown
-    /// label.
+    /// of a subquery can be NULL anyway.
     pub(super) fn capture(&mut self, tree: &'t Tree) -> Option<Capture> {
         let variable = self.without_casts(tree);
         if !matches!(self.source_of(variable)?, Source::Captures) {
             return None;
         }
         match self.term(tree) {
-            Term::Capture(capture) | Term::List(capture) if self.captures[capture.index].is_in_array => Some(capture),
-            Term::Capture(capture) if !self.captures[capture.index].is_enum => Some(capture),
+            Term::Capture(capture) => Some(capture),
+            Term::List(capture) if self.captures[capture.index].is_in_array => Some(capture),
             _ => None,
         }
     }

@@ -32,7 +32,10 @@ impl<'t> Walk<'t> {
             "SQLVALUEFUNCTION" if node.number("op").is_some_and(|op| VALUES_OF_LOGIN.contains(&op)) => {
                 self.found.of_session.insert("the current role or schema".to_owned());
             }
-            "SQLVALUEFUNCTION" => drop(self.found.blind_spots.insert("the current time".to_owned())),
+            "SQLVALUEFUNCTION" => {
+                self.found.reads_clock = true;
+                self.found.blind_spots.insert("the current time".to_owned());
+            }
             "VAR" if node.number::<i32>("varattno") < Some(0) => {
                 self.found.blind_spots.insert("a system column such as xmin or ctid".to_owned());
             }
@@ -75,6 +78,8 @@ impl<'t> Walk<'t> {
                     .first()
                     .and_then(|it| self.text_of(it))
                     .is_some_and(|it| is_result_setting(&it));
+            self.found.reads_clock |=
+                function.builtin().is_some_and(|name| safe::reads_clock(name, function.arguments));
             let list = match function.dependence {
                 Dependence::Nothing => continue,
                 Dependence::Lock | Dependence::Login if !names_other_setting => &mut self.found.of_session,
@@ -89,6 +94,7 @@ impl<'t> Walk<'t> {
     pub(super) fn check_literals(&mut self, tree: &Tree) {
         let is_time = |node: &Tree| self.described(node.number("consttype")).is_some_and(Type::reads_clock);
         if tree.nodes().any(|node| is_time(node) && !node.has("constisnull")) {
+            self.found.reads_clock = true;
             self.found.blind_spots.insert("a string that may name the current time".to_owned());
         }
     }
