@@ -43,8 +43,9 @@ WORKDIR /var/lib/forebay
 # A new volume of Docker or Fargate at this path gets the owner of this directory. So the node can write to it, and the
 # root file system can be read-only.
 VOLUME /var/lib/forebay
-# The node listens on all interfaces of the container. So it starts only with a password (FOREBAY_REQUIREPASS), with TLS
-# (FOREBAY_TLS_…), or with FOREBAY_INSECURE=true. A cluster also needs FOREBAY_CLUSTER_SECRET, for ports 8001 and 7000.
+# The node listens on all interfaces of the container. So it starts only with a password (FOREBAY_REQUIREPASS), with client
+# certificates (FOREBAY_TLS_CA), or with FOREBAY_INSECURE=true. A cluster also needs FOREBAY_CLUSTER_SECRET,
+# for ports 8001 and 7000.
 ENV FOREBAY_BIND=0.0.0.0 \
     FOREBAY_DATA_DIR=/var/lib/forebay \
     FOREBAY_LOG_FORMAT=json

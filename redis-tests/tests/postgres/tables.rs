@@ -273,11 +273,10 @@ fn a_node_waits_for_its_database() {
 fn settings_that_have_no_effect_are_reported_at_the_start() {
     let database = Database::start(SCHEMA);
     let args = ["--origin".to_owned(), database.url()].to_vec();
-    let env = vec![("FOREBAY_GRUOPS".to_owned(), "groups.toml".to_owned())];
+    let env = vec![("FOREBAY_COLOUR".to_owned(), "blue".to_owned())];
     let mut server = Forebay::start(ForebayOptions { args, env, ..ForebayOptions::default() })
         .unwrap_or_else(|error| panic!("{error}"));
-    await_log(&mut server, "FOREBAY_GRUOPS: there is no such setting, so the variable has no effect");
-    await_log(&mut server, "did you mean FOREBAY_GROUPS?");
+    await_log(&mut server, "FOREBAY_COLOUR: there is no such setting: it has no effect");
     await_log(&mut server, "--origin: no group says which keys to load");
     await_log(&mut server, "give --tables all to serve every table with a primary key, or --groups FILE");
 }

@@ -51,7 +51,7 @@ use table::{CONFIG_FILE, settings};
 pub use bind::{Bind, BindAddress};
 pub use cluster::{ClusterConfig, ClusterRole, FrontendConfig};
 pub use command_line::command;
-pub use environment::unknown_variables;
+pub use environment::{UnknownVariables, unknown_variables};
 pub use postgres_port::PostgresPortConfig;
 pub use secret_arguments::mask_secrets;
 pub use task::{ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task};
@@ -131,7 +131,7 @@ pub struct Config {
     /// True if a password or the file's rules make clients log in.
     pub demands_login: bool,
     pub tls: Option<TlsConfig>,
-    /// The network is trusted: clients need neither a password nor TLS, and peers need no secret.
+    /// The network is trusted: clients need no password or certificate, and peers need no secret.
     pub insecure: bool,
     pub debug_commands: DebugCommands,
     pub preset: Preset,
@@ -270,7 +270,8 @@ impl Config {
         let peer_tls = read_peer_tls(reader);
         let insecure = reader.value("insecure", parse::switch);
         let demands_tls = tls.as_ref().is_some_and(|tls| !tls.is_optional);
-        refuse_open_listeners(reader, listeners.bind.main(), insecure || demands_login || demands_tls);
+        let demands_certificate = demands_tls && tls.as_ref().is_some_and(|tls| tls.ca.is_some());
+        refuse_open_listeners(reader, listeners.bind.main(), insecure || demands_login || demands_certificate);
         let postgres = PostgresPortConfig::read(reader, origin.as_ref(), insecure || demands_tls);
         let threads = reader.optional("threads", parse::at_least_one);
         let threads = threads.or((reader.command_line.task == Task::Sidecar).then_some(1));
@@ -419,14 +420,14 @@ fn refuse_flags_of_nodes(reader: &mut SettingsReader<'_>) {
     }
 }
 
-/// Refuses a `--bind` that other machines can connect to, unless there is a password or TLS, or
-/// `--insecure` is given.
+/// Refuses a `--bind` that other machines can connect to, unless clients need a password or a
+/// certificate, or `--insecure` is given.
 fn refuse_open_listeners(reader: &mut SettingsReader<'_>, bind: IpAddr, is_guarded: bool) {
     if reader.command_line.task.is_command() || matches!(reader.command_line.task, Task::Migrate(_) | Task::Sidecar) {
         return;
     }
     if !bind.is_loopback() && !is_guarded {
-        let problem = format!("other machines can connect to {bind}, and there is neither a password nor TLS");
+        let problem = format!("other machines can connect to {bind}, and clients need no password or certificate");
         reader.refuse(
             "bind",
             BadValue::new(problem, "set FOREBAY_REQUIREPASS, or give --insecure if the network is trusted"),

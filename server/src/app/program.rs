@@ -25,7 +25,7 @@ use tracing::{error, info, warn};
 use super::cli::administer::AdministerError;
 use super::cli::{administer, backup, check, demo, feed, generate, migrate};
 use super::cluster::survivor::Survivor;
-use super::config::{Config, ConfigError, Invocation, Task, unknown_variables};
+use super::config::{Config, ConfigError, Invocation, Task, UnknownVariables, unknown_variables};
 use super::start::app::{App, Ports};
 use super::start::error::StartError;
 use super::start::signals::Signals;
@@ -53,6 +53,10 @@ pub fn main() -> ExitCode {
         Err(ConfigError::CommandLine(error)) => error.exit(),
         Err(ConfigError::Diagnostics(diagnostics)) => return print_diagnostics(&diagnostics, MISUSE),
     };
+    let misspelt = variables().misspelt;
+    if !misspelt.is_empty() && matches!(invocation.task, Task::Node | Task::Frontend | Task::Sidecar | Task::Check) {
+        return print_diagnostics(&misspelt, MISUSE);
+    }
     // SAFETY: The process has no other thread yet.
     unsafe { process_list::hide_secrets() };
     match prepare(&invocation.config).and_then(|runtime| run(&invocation, &runtime).map(|code| (runtime, code))) {
@@ -75,7 +79,7 @@ fn run(invocation: &Invocation, runtime: &Runtime) -> Result<ExitCode, Box<dyn E
         Task::Check => {
             let findings = runtime.block_on(check::check(config));
             print(&findings)?;
-            let warnings = misspelt_variables().into_iter().chain(findings.risks).chain(findings.advice);
+            let warnings = variables().others.into_iter().chain(findings.risks).chain(findings.advice);
             warnings.for_each(|warning| eprintln!("{}", warning.as_warning()));
             Ok(if findings.diagnostics.is_empty() {
                 ExitCode::SUCCESS
@@ -108,9 +112,7 @@ fn run(invocation: &Invocation, runtime: &Runtime) -> Result<ExitCode, Box<dyn E
     }
 }
 
-/// Warnings about environment variables `FOREBAY_…` that name no setting. They are not errors,
-/// because other programs can use the same prefix.
-fn misspelt_variables() -> Vec<Diagnostic> {
+fn variables() -> UnknownVariables {
     unknown_variables(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()))
 }
 
@@ -167,7 +169,7 @@ fn prepare(config: &Config) -> Result<Runtime, Box<dyn Error>> {
 /// cluster ([`expelled`]), the function returns a failure without draining.
 async fn serve(config: &Config, background: &Handle) -> Result<ExitCode, StartError> {
     let mut signals = Signals::listen()?;
-    for Diagnostic { place, problem, hint, .. } in misspelt_variables().into_iter().chain(config.risks()) {
+    for Diagnostic { place, problem, hint, .. } in variables().others.into_iter().chain(config.risks()) {
         warn!("{place}: {problem}: {hint}");
     }
     // With `--tables` or `--feed-required`, the node may wait for the database here. A signal must

@@ -9,6 +9,15 @@ const SCREEN_LINES: usize = 30;
 const SCREEN_COLUMNS: usize = 80;
 
 #[test]
+fn a_misspelt_variable_prevents_the_start() {
+    for (name, meant) in [("REQUIRE_PASS", "REQUIREPASS"), ("QUERIES_EXCLUDES", "QUERIES_EXCLUDE")] {
+        let env = vec![(format!("FOREBAY_{name}"), "sessions".to_owned())];
+        let refusal = Forebay::start(ForebayOptions { env, ..ForebayOptions::default() }).err().expect("it is refused");
+        assert!(refusal.to_string().contains(&format!("did you mean FOREBAY_{meant}?")), "{refusal}");
+    }
+}
+
+#[test]
 fn an_invalid_variable_prevents_the_start() {
     for (name, value) in [("FOREBAY_TIMEOUT", "5s"), ("FOREBAY_APPENDONLY", "ys")] {
         let env = vec![(name.to_owned(), value.to_owned())];

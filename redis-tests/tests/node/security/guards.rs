@@ -11,7 +11,7 @@ use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{ServerProcess, eventually, free_ports, listed_arguments, loopback};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, ForebayPorts, forebay_command};
 
 #[test]
 fn the_slow_log_has_no_passwords() {
@@ -95,6 +95,18 @@ fn failed_logins_are_counted_each_time_and_logged_once() {
 }
 
 #[test]
+fn a_single_node_with_a_password_does_not_refuse_itself_after_a_restart() {
+    let (data, ports) = (tempfile::tempdir().expect("a directory"), ForebayPorts::free());
+    let command =
+        |_: &_| (ForebayOptions::with(&["--requirepass", "x"]).command(forebay_command(), data.path(), ports), ());
+    for _ in 0..2 {
+        let is_ready = |(): &()| http::status(loopback(ports.http), "/ready") == Some(200);
+        let (node, ()) = ServerProcess::start("forebay", command, is_ready).unwrap_or_else(|error| panic!("{error}"));
+        assert!(!node.output().contains("rejected a connection"), "{}", node.output());
+    }
+}
+
+#[test]
 fn white_space_in_a_password_file_is_not_part_of_the_password() {
     let directory = tempfile::tempdir().expect("a directory");
     let [file, backup] = ["password", "backup.rdb"].map(|name| directory.path().join(name).display().to_string());
@@ -168,15 +180,13 @@ fn removing_the_password_of_a_reachable_node_causes_a_warning() {
 }
 
 #[test]
-fn a_node_with_only_a_server_certificate_starts_and_names_its_risks() {
+fn a_node_with_only_a_server_certificate_refuses_to_listen_for_other_machines() {
     let authority = Authority::generate();
-    let [certificate, key] = authority.sign(&["localhost"]);
-    let (mut node, _) = start_plainly(|command| {
-        command.args(["--bind", "0.0.0.0", "--tls-cert"]).arg(&certificate).arg("--tls-key").arg(&key);
-    });
-    let log = node.output();
-    assert!(log.contains("a server certificate encrypts, but keeps no client out"), "{log}");
-    assert!(!node.has_ended(), "{log}");
+    let [certificate, key] = authority.sign(&["localhost"]).map(|path| path.display().to_string());
+    let options = ForebayOptions::with(&["--tls-cert", &certificate, "--tls-key", &key]);
+    let started = Forebay::start(ForebayOptions { bind: Some("0.0.0.0".to_owned()), ..options });
+    let refusal = started.err().expect("it is refused").to_string();
+    assert!(refusal.contains("clients need no password or certificate"), "{refusal}");
 }
 
 #[test]

@@ -164,7 +164,7 @@ impl Config {
 
     /// Warnings about open ports, weak promises and ignored variables. They do not prevent a start.
     pub fn risks(&self) -> Vec<Diagnostic> {
-        let ports = self.risk_of_client_ports().into_iter().chain(self.risk_of_peer_ports());
+        let ports = self.risk_of_peer_ports().into_iter();
         let others = self.risk_of_queries().into_iter().chain(self.risk_of_one_ack()).chain(self.risk_of_no_log());
         ports.chain(others).chain(self.ignored_variables.iter().cloned()).collect()
     }
@@ -190,17 +190,6 @@ impl Config {
         let hint = "give --queries-origin with a login that may read only the tables to cache";
         let queries = self.origin.as_ref()?.queries.as_ref()?;
         (queries.is_open && queries.url.is_none()).then(|| Diagnostic::unplaced("--queries", problem, hint))
-    }
-
-    fn risk_of_client_ports(&self) -> Option<Diagnostic> {
-        let is_open = self.relies_on_password() && !self.demands_login && self.tls.is_some();
-        let problem = format!(
-            "any machine that can connect to {} can read and write every key: a server certificate encrypts, but keeps \
-             no client out",
-            self.listeners.bind.main()
-        );
-        let hint = "set FOREBAY_REQUIREPASS, or demand client certificates with --tls-ca";
-        is_open.then(|| Diagnostic::unplaced("--bind", problem, hint))
     }
 
     fn risk_of_peer_ports(&self) -> Option<Diagnostic> {

@@ -1,4 +1,4 @@
-//! Finds misspelt environment variables, such as `FOREBAY_ORIGN`, which have no effect.
+//! Finds environment variables that name no setting, such as `FOREBAY_ORIGN`.
 
 use forebay_origin::{Diagnostic, nearest};
 
@@ -8,9 +8,19 @@ use super::table::{CONFIG_FILE, settings};
 /// The prefix of the environment variables that contain settings.
 const PREFIX: &str = "FOREBAY_";
 
-/// A warning for each variable that begins with [`PREFIX`] but names no setting. Variables that
-/// Kubernetes sets for its services cause no warning.
-pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<Diagnostic> {
+/// Shorter names resemble a setting by chance, as `BIN` resembles `BIND`.
+const SHORTEST_MISSPELLING: usize = 5;
+
+/// The variables that begin with [`PREFIX`] but name no setting, except those that Kubernetes sets.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct UnknownVariables {
+    /// These prevent a start, because the intended setting may be a password or an exclusion.
+    pub misspelt: Vec<Diagnostic>,
+    /// These cause a warning, because other programs can use the same prefix.
+    pub others: Vec<Diagnostic>,
+}
+
+pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> UnknownVariables {
     let keys: Vec<String> = std::iter::once(&CONFIG_FILE).chain(settings()).map(key).collect();
     let known: Vec<&str> = keys.iter().map(String::as_str).collect();
     let mut names: Vec<String> = names.into_iter().filter(|name| name.starts_with(PREFIX)).collect();
@@ -20,15 +30,16 @@ pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<Diagnos
         let key = &name[PREFIX.len()..];
         !is_setting(key) && !is_of_kubernetes(key) && !is_port_of_kubernetes(name, &names)
     });
-    unknown.map(|name| diagnostic(name, &known)).collect()
-}
-
-fn diagnostic(name: &str, known: &[&str]) -> Diagnostic {
-    let hint = match nearest(&name[PREFIX.len()..], known) {
-        Some(meant) => format!("did you mean {PREFIX}{meant}?"),
-        None => "`forebay --help` lists the settings".to_owned(),
-    };
-    Diagnostic::unplaced(name, "there is no such setting, so the variable has no effect", hint)
+    let mut found = UnknownVariables::default();
+    for name in unknown {
+        let key = &name[PREFIX.len()..];
+        let diagnostic = |hint: &str| Diagnostic::unplaced(name, "there is no such setting", hint);
+        match nearest(key, &known).filter(|_| key.len() >= SHORTEST_MISSPELLING) {
+            Some(meant) => found.misspelt.push(diagnostic(&format!("did you mean {PREFIX}{meant}?"))),
+            None => found.others.push(diagnostic("it has no effect. `forebay --help` lists the settings")),
+        }
+    }
+    found
 }
 
 fn key(setting: &Setting) -> String {
@@ -55,29 +66,29 @@ fn is_port_of_kubernetes(name: &str, all: &[String]) -> bool {
 mod tests {
     use super::*;
 
-    fn warnings(names: &[&str]) -> Vec<String> {
+    fn unknown(names: &[&str]) -> UnknownVariables {
         unknown_variables(names.iter().map(|name| format!("{PREFIX}{name}")))
-            .iter()
-            .map(Diagnostic::as_warning)
-            .collect()
     }
 
     #[test]
     fn a_misspelt_variable_is_reported_with_the_nearest_setting() {
-        let found = warnings(&["ORIGN", "PORT", "HTTP-PORT", "COLOUR_OF_THE_SKY"]);
-        assert_eq!(found.len(), 3, "{found:?}");
-        assert!(found[0].starts_with("warning: FOREBAY_COLOUR_OF_THE_SKY: there is no such setting"), "{found:?}");
-        assert!(found[1].ends_with("did you mean FOREBAY_HTTP_PORT?"), "{found:?}");
-        assert!(found[2].ends_with("did you mean FOREBAY_ORIGIN?"), "{found:?}");
+        let found = unknown(&["ORIGN", "PORT", "HTTP-PORT", "COLOUR_OF_THE_SKY", "BIN"]);
+        let hints = Vec::from_iter(found.misspelt.iter().map(|it| it.hint.as_str()));
+        assert_eq!(hints, ["did you mean FOREBAY_HTTP_PORT?", "did you mean FOREBAY_ORIGIN?"]);
+        let others = Vec::from_iter(found.others.iter().map(|it| it.place.as_str()));
+        assert_eq!(others, ["FOREBAY_BIN", "FOREBAY_COLOUR_OF_THE_SKY"]);
     }
 
     #[test]
     fn variables_of_other_programs_and_of_kubernetes_are_left_alone() {
         let others = ["PATH", "forebay_port"].map(str::to_owned);
-        assert_eq!(unknown_variables(others), []);
+        assert_eq!(unknown_variables(others), UnknownVariables::default());
         let services =
             ["SERVICE_HOST", "SERVICE_PORT", "SERVICE_PORT_RESP", "PORT", "PORT_6379_TCP", "PORT_6379_TCP_ADDR"];
-        assert_eq!(warnings(&services), [""; 0]);
-        assert_eq!(warnings(&["METRICS_SERVICE_HOST", "METRICS_PORT", "METRICS_PORT_2112_TCP_PROTO"]), [""; 0]);
+        assert_eq!(unknown(&services), UnknownVariables::default());
+        assert_eq!(
+            unknown(&["METRICS_SERVICE_HOST", "METRICS_PORT", "METRICS_PORT_2112_TCP_PROTO"]),
+            UnknownVariables::default()
+        );
     }
 }

@@ -128,11 +128,10 @@ impl SettingsReader<'_> {
             Some(Ordering::Greater) => return (setting, texts, sources),
             // A container's start script may have read the file into the variable itself.
             Some(Ordering::Equal) if matches!(source, Source::Environment) => {
-                if self.lines_of_secret(&path, setting).ok().as_ref() != Some(&texts) {
-                    let problem = format!("it is ignored, because {} has another value", setting.variable());
-                    self.ignored.push(Diagnostic::unplaced(file.variable(), problem, "set only one of them"));
-                }
-                return (setting, texts, sources);
+                let other =
+                    || BadValue::new(format!("{} has another value", setting.variable()), "set only one of them");
+                self.lines_of_secret(&path, setting)
+                    .and_then(|lines| (lines == texts).then_some(lines).ok_or_else(other))
             }
             Some(Ordering::Equal) => {
                 Err(BadValue::new(format!("{} is given, too", setting.flag()), "give only one of them"))

@@ -32,7 +32,7 @@ A flag overrides the variable, the variable overrides the file, and the file ove
 | a size: bytes, `kb`, `mb`, `gb` | `--maxmemory 2gb` | `FOREBAY_MAXMEMORY=2gb` | `maxmemory = "2gb"` |
 
 - `forebay check` takes the same settings as a node, and reports all errors at once, without starting a node.
-- An unknown flag or key is an error. An unknown variable that begins with `FOREBAY_` is a warning.
+- An unknown flag or key is an error. So is a `FOREBAY_` variable that resembles a setting; other unknown ones cause a warning.
 - An empty variable counts as unset.
 - Each parameter of `CONFIG SET` that has an effect is a setting of the same name. Those under [Tuning](#tuning) have
   Redis' units, so their times are plain numbers.

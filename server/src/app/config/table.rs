@@ -705,7 +705,7 @@ static SETTINGS: &[Setting] = &[
         "insecure",
         "",
         "false",
-        "Trust the network: clients of other machines need no password or TLS, and without --cluster-secret, any process may act as a node",
+        "Trust the network: clients of other machines need no password or certificate, and without --cluster-secret, any process may act as a node",
     ),
     Setting::new(Topic::Access, "disable-commands", "NAMES", "", "Commands that clients may not call, such as flushall,keys,config|set; `elasticache` stands for those that Amazon ElastiCache restricts").repeating(),
     Setting::new(Topic::Access, "http-host", "NAME", "", "A host name under which the HTTP API and the console answer; other names are refused, except localhost").repeating(),

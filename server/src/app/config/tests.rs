@@ -158,7 +158,7 @@ fn a_missing_file_is_named() {
 #[test]
 fn a_listener_beyond_loopback_needs_a_password_or_tls_or_insecure() {
     assert!(diagnostics(&["--bind", "0.0.0.0"], &[])[0].contains("--insecure"));
-    assert!(diagnostics(&["--bind", "::"], &[])[0].contains("neither a password nor TLS"));
+    assert!(diagnostics(&["--bind", "::"], &[])[0].contains("no password or certificate"));
     config(&["--bind", "0.0.0.0", "--insecure"], &[]);
     config(&["--bind", "0.0.0.0"], &[("FOREBAY_INSECURE", "true")]);
     config(&["--bind", "0.0.0.0"], &[("FOREBAY_REQUIREPASS", "secret")]);
@@ -181,7 +181,7 @@ fn tls_needs_a_certificate_and_its_key() {
     assert!(diagnostics(&["--tls-cert", "c.pem"], &[])[0].contains("--tls-key: it is missing"));
     assert!(diagnostics(&["--tls-key", "k.pem"], &[])[0].contains("--tls-cert: it is missing"));
     assert!(diagnostics(&["--tls-ca", "a.pem"], &[])[0].contains("--tls-cert: it is missing"));
-    let tls = config(&["--bind", "0.0.0.0", "--tls-cert", "c.pem", "--tls-key", "k.pem"], &[]).tls.expect("TLS");
+    let tls = config(&["--tls-cert", "c.pem", "--tls-key", "k.pem"], &[]).tls.expect("TLS");
     assert_eq!((tls.cert, tls.ca), (PathBuf::from("c.pem"), None));
 }
 

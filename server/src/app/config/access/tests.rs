@@ -23,7 +23,7 @@ fn only_insecure_opens_the_peer_ports_and_causes_a_warning() {
 
 #[test]
 fn a_member_that_would_admit_no_other_is_refused() {
-    for guard in ["--requirepass x", "--bind 10.0.0.5 --tls-cert c --tls-key k"] {
+    for guard in ["--requirepass x", "--bind 10.0.0.5 --tls-cert c --tls-key k --tls-ca a"] {
         let arguments: Vec<&str> = guard.split(' ').chain(["--join", "a:1"]).collect();
         assert!(diagnostics(&arguments, &[])[0].contains("the same FOREBAY_CLUSTER_SECRET"), "{guard}");
         config(&arguments, &[("FOREBAY_CLUSTER_SECRET", SECRET)]);
@@ -32,13 +32,15 @@ fn a_member_that_would_admit_no_other_is_refused() {
 }
 
 #[test]
-fn a_server_certificate_alone_causes_a_warning() {
+fn a_server_certificate_alone_opens_no_port_to_other_machines() {
     let encrypted = "--peer-port off --tls-cert c --tls-key k";
-    assert_eq!(risks(&format!("{encrypted} --bind 127.0.0.1,10.0.0.5")), ["--bind"]);
-    for guard in ["--tls-ca a", "--requirepass x"] {
+    for open in ["--bind 127.0.0.1,10.0.0.5", "--bind 10.0.0.5 --tls-ca a --tls-optional"] {
+        let found = diagnostics(&Vec::from_iter(encrypted.split(' ').chain(open.split(' '))), &[]);
+        assert!(found[0].contains("no password or certificate"), "{found:?}");
+    }
+    for guard in ["--tls-ca a", "--requirepass x", "--insecure"] {
         assert_eq!(risks(&format!("{encrypted} --bind 10.0.0.5 {guard}")), [""; 0], "{guard}");
     }
-    assert_eq!(risks(&format!("{encrypted} --bind 10.0.0.5 --insecure")), ["--bind"]);
     assert_eq!(risks(encrypted), [""; 0]);
 }
 
@@ -85,11 +87,9 @@ fn a_secret_and_its_file_follow_the_order_of_the_sources() {
     assert_eq!(password(&["--requirepass", "flag"], &[("FOREBAY_REQUIREPASS_FILE", "/none")]).as_deref(), Some("flag"));
     let both = diagnostics(&["--requirepass", "x", "--requirepass-file", path(&saved)], &[]);
     assert!(both[0].contains("give only one of them"), "{both:?}");
-    for (value, warnings) in [("of the file", 0), ("other", 1)] {
-        let both = [("FOREBAY_REQUIREPASS", value), ("FOREBAY_REQUIREPASS_FILE", path(&saved))];
-        let read = config(&["--peer-port", "off"], &both);
-        assert_eq!((read.requirepass.as_deref(), read.risks().len()), (Some(value), warnings));
-    }
+    let both = |value| [("FOREBAY_REQUIREPASS", value), ("FOREBAY_REQUIREPASS_FILE", path(&saved))];
+    assert_eq!(password(&[], &both("of the file")).as_deref(), Some("of the file"));
+    assert!(diagnostics(&[], &both("other"))[0].contains("FOREBAY_REQUIREPASS has another value"));
 }
 
 #[test]

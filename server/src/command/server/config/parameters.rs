@@ -251,7 +251,7 @@ static PROMISES: &[Parameter] = &[
         "protected-mode",
         SWITCH,
         "no",
-        "this server listens beyond loopback only with a password, TLS or --insecure",
+        "this server listens beyond loopback only with a password, --tls-ca or --insecure",
     ),
     Parameter::new("aclfile", TEXT, Effect::Fact { read: users_file, reason: "set it by --aclfile" })
         .access(Access::Immutable),
