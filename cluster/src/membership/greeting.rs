@@ -59,13 +59,18 @@ impl LocalNode {
         });
     }
 
+    /// The peer addresses of all members but this one. A single node with a password would refuse its
+    /// own call.
+    pub(super) fn other_members(&self) -> impl Iterator<Item = String> {
+        self.book.peers().into_iter().filter(|address| *address != self.me.peer_address())
+    }
+
     /// Greets all known addresses once.
     pub(super) async fn greet_all(self: &Arc<LocalNode>, logged: &mut LoggedProblems) {
         let seeds = self.seeds.addresses().await;
         let mut addresses = self.candidates.lock().addresses();
         addresses.extend(seeds);
-        // A single node with a password would refuse its own call.
-        addresses.extend(self.book.peers().into_iter().filter(|address| *address != self.me.peer_address()));
+        addresses.extend(self.other_members());
         let former = self.incarnation();
         let greetings = join_all(addresses.into_iter().map(|address| async move {
             let greeted = self.greet(&address).await;

@@ -134,9 +134,7 @@ impl LocalNode {
         let on_refusal = if self.cluster().is_some() { AttemptResult::Never } else { AttemptResult::NotNow };
         let seeds = seeds.iter().cloned().map(|(cluster, address)| (cluster, address, on_refusal));
         let own = self.cluster().into_iter().flat_map(|cluster| {
-            self.book
-                .peers()
-                .into_iter()
+            self.other_members()
                 .map(move |address| (cluster, address, AttemptResult::NotNow as fn(String) -> AttemptResult))
         });
         let seeds: Vec<_> = seeds.chain(own).collect();
