@@ -9,7 +9,7 @@ pub struct Request {
     pub cluster: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "3")]
     pub content: ::prost::bytes::Bytes,
-    /// The caller's release, such as 0.2. Release 0.1 does not send it.
+    /// The caller's release, such as 0.16.
     #[prost(string, tag = "4")]
     pub release: ::prost::alloc::string::String,
 }
@@ -277,7 +277,7 @@ pub mod membership_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Compares the cached rows of some slots with the database. Nodes before version 0.12 lack this call.
+        /// Compares the cached rows of some slots with the database.
         pub async fn verify_groups(
             &mut self,
             request: impl tonic::IntoRequest<super::Request>,
@@ -301,7 +301,7 @@ pub mod membership_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// The queries of FOREBAY.QUERY. Nodes before version 0.15 lack this call.
+        /// The queries of FOREBAY.QUERY.
         pub async fn list_queries(
             &mut self,
             request: impl tonic::IntoRequest<super::Request>,
@@ -347,7 +347,7 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("forebay.membership.v1.Membership", "Recover"));
             self.inner.unary(req, path, codec).await
         }
-        /// The live database that the node reaches. Nodes before version 0.11 lack this call.
+        /// The live database that the node reaches.
         pub async fn identify_origin(
             &mut self,
             request: impl tonic::IntoRequest<super::Request>,
@@ -429,12 +429,12 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::Request>,
         ) -> std::result::Result<tonic::Response<super::Reply>, tonic::Status>;
-        /// Compares the cached rows of some slots with the database. Nodes before version 0.12 lack this call.
+        /// Compares the cached rows of some slots with the database.
         async fn verify_groups(
             &self,
             request: tonic::Request<super::Request>,
         ) -> std::result::Result<tonic::Response<super::Reply>, tonic::Status>;
-        /// The queries of FOREBAY.QUERY. Nodes before version 0.15 lack this call.
+        /// The queries of FOREBAY.QUERY.
         async fn list_queries(
             &self,
             request: tonic::Request<super::Request>,
@@ -444,7 +444,7 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::Request>,
         ) -> std::result::Result<tonic::Response<super::Reply>, tonic::Status>;
-        /// The live database that the node reaches. Nodes before version 0.11 lack this call.
+        /// The live database that the node reaches.
         async fn identify_origin(
             &self,
             request: tonic::Request<super::Request>,

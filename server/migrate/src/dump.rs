@@ -13,23 +13,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Reads the small values in one pipeline, and then the others.
 pub(super) fn read(connection: &mut Connection, keys: &[Vec<u8>]) -> Outcome<Vec<Held>> {
-    let mut responses = ask_for_each(connection, keys, &[b"SMALL"])?;
-    // Nodes before version 0.11 send each value whole.
-    if responses.iter().any(|it| matches!(it, Response::Error(text) if text.starts_with("ERR wrong number"))) {
-        responses = ask_for_each(connection, keys, &[])?;
+    for key in keys {
+        connection.queue(&[COMMAND.as_bytes(), key, b"SMALL"])?;
     }
+    let responses: Vec<Response> = keys.iter().map(|_| connection.receive()).collect::<Outcome<_>>()?;
     let held = |(key, response): (&Vec<u8>, _)| match response {
         Response::Integer(_) => read_huge(connection, key),
         whole => held_by(connection, whole),
     };
     keys.iter().zip(responses).map(held).collect()
-}
-
-fn ask_for_each(connection: &mut Connection, keys: &[Vec<u8>], options: &[&[u8]]) -> Outcome<Vec<Response>> {
-    for key in keys {
-        connection.queue(&[&[COMMAND.as_bytes(), key], options].concat())?;
-    }
-    keys.iter().map(|_| connection.receive()).collect()
 }
 
 fn read_huge(connection: &mut Connection, key: &[u8]) -> Outcome<Held> {

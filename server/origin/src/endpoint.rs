@@ -168,7 +168,7 @@ impl Endpoint {
         if !matches!(arrival, Arrival::Same | Arrival::Tolerated) {
             self.generation.send_modify(|generation| generation.0 += 1);
         }
-        // A feed leader of an earlier release announces no server, so its gap may precede this move.
+        // If no feed leader has announced a server yet, its gap may precede this move.
         let is_unannounced = matches!(arrival, Arrival::OtherServer | Arrival::Return) && servers.followed().is_none();
         if has_other_settings && arrival != Arrival::Tolerated || is_unannounced {
             self.settings_changes.send_replace(());

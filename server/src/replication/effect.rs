@@ -119,15 +119,13 @@ pub enum ReplicaReply {
     Processed { records: u64, has_readers: bool, shortage: Option<MemoryPressure> },
     /// The replica's data of the slot differs from the owner's: it requests a full sync.
     Diverged { slot: u16 },
-    /// The replica requests a partial sync, after the `Follow` with this record number. Only nodes since
-    /// version 0.15 can read this.
+    /// The replica requests a partial sync, after the `Follow` with this record number.
     Behind { slot: u16, record: u64, lag: Lag },
     /// The receiving node has refused the record of this number. The records of a stream are
     /// numbered from 1. As far as the receiving node knows, the sender does not own the slot, or
     /// the receiving node has no replica of it.
     Refused { slot: u16, record: u64 },
-    /// The replica wants to answer the slot's reads. Only nodes since version 0.9 can read this
-    /// reply and the next two.
+    /// The replica wants to answer the slot's reads.
     Want { slot: u16 },
     /// The replica no longer answers the slot's reads.
     Return { slot: u16 },

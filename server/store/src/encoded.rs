@@ -23,8 +23,8 @@
 //! never compressed in this format, because each node has its own settings for compression.
 //! A stream has a format of its own (`stream/records.rs`).
 //!
-//! A hash in which a field has a deadline is a kind of its own, which only nodes since version 0.8
-//! can read. Behind each of its values comes an i64: the field's deadline, or -1 if it has none.
+//! A hash in which a field has a deadline is a kind of its own. Behind each of its values comes an
+//! i64: the field's deadline, or -1 if it has none.
 
 mod pieces;
 

@@ -6,9 +6,8 @@
 //! all nodes must compute alike depend on the level, too: [`ClusterState::apply`], the placement of
 //! slots, and commands that replicas run again.
 //!
-//! An operator or the first use of a new feature raises the level by [`StateChange::raise_level`]. Nodes
-//! before version 0.3 cannot decode a new kind of change. So the level is raised by a fact
-//! ([`Subject::Level`]), which they store and never read.
+//! An operator or the first use of a new feature raises the level by [`StateChange::raise_level`].
+//! The cluster stores the level as a fact ([`Subject::Level`]).
 //!
 //! **Invariant.** *The level never falls, and every member can read its formats.*
 //!

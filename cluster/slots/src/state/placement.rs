@@ -1,8 +1,7 @@
 //! How the slots are placed: spread over all nodes, or together on one owner.
 //!
-//! As with the feature level ([`super::level`]), the cluster stores the choice as a fact, because
-//! nodes before release 0.4 can read that. It has an effect only from feature level 0.4 on, because
-//! all nodes must compute the same planned placement.
+//! As with the feature level ([`super::level`]), the cluster stores the choice as a fact. It has an
+//! effect only from feature level 0.4 on, so that stored Raft logs give the same states.
 
 use super::{ClusterState, StateChange, Subject};
 use crate::release::{Release, levels};

@@ -39,8 +39,8 @@ pub enum Subject {
     GroupHistory,
     /// For each of a limited number of places: a learned query, or nothing.
     LearnedQuery,
-    /// The groups whose counters are removed, with zero bytes between them. It is not stored,
-    /// except by nodes before version 0.5.
+    /// The groups whose counters are removed, with zero bytes between them. Only states of
+    /// formats before 0.5 store it.
     ForgottenGroups,
     /// For each node: its report on pending writes.
     JournalReport,

@@ -13,8 +13,7 @@ use crate::postgres::printed_uuid;
 pub enum Fold {
     /// As `citext`.
     Case,
-    /// By `lower()` or `upper()`. Only for keys with an array, because nodes before version 0.13
-    /// lack it.
+    /// By `lower()` or `upper()`. Only keys with an array use it.
     AnyCase,
     /// As `char(n)`, which ignores spaces at the end.
     Spaces,
