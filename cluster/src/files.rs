@@ -125,8 +125,8 @@ pub fn copy_aside(path: &Path) -> io::Result<()> {
     copied.and_then(|()| sync_directory_of(path)).inspect_err(|_| drop(fs::remove_file(&aside)))
 }
 
-/// Renames all files `*.SUFFIX` in the directory of `file` to `*.SUFFIX-TIME`, with one time, so that
-/// other files can take their names.
+/// Renames all files `*.SUFFIX` in the directory of `file` to `*.SUFFIX-TIME`, with one time, so
+/// that other files can take their names.
 ///
 /// # Errors
 /// When the directory cannot be read or changed.

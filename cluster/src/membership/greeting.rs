@@ -59,8 +59,8 @@ impl LocalNode {
         });
     }
 
-    /// The peer addresses of all members but this one. A single node with a password would refuse its
-    /// own call.
+    /// The peer addresses of all members but this one. A single node with a password would refuse
+    /// its own call.
     pub(super) fn other_members(&self) -> impl Iterator<Item = String> {
         self.book.peers().into_iter().filter(|address| *address != self.me.peer_address())
     }

@@ -164,9 +164,8 @@ impl Config {
 
     /// Warnings about open ports, weak promises and ignored variables. They do not prevent a start.
     pub fn risks(&self) -> Vec<Diagnostic> {
-        let ports = self.risk_of_peer_ports().into_iter();
-        let others = self.risk_of_queries().into_iter().chain(self.risk_of_one_ack()).chain(self.risk_of_no_log());
-        ports.chain(others).chain(self.ignored_variables.iter().cloned()).collect()
+        let risks = [self.risk_of_peer_ports(), self.risk_of_queries(), self.risk_of_one_ack(), self.risk_of_no_log()];
+        risks.into_iter().flatten().chain(self.ignored_variables.iter().cloned()).collect()
     }
 
     fn risk_of_one_ack(&self) -> Option<Diagnostic> {

@@ -156,7 +156,7 @@ fn a_missing_file_is_named() {
 }
 
 #[test]
-fn a_listener_beyond_loopback_needs_a_password_or_tls_or_insecure() {
+fn a_listener_beyond_loopback_needs_a_login_or_insecure() {
     assert!(diagnostics(&["--bind", "0.0.0.0"], &[])[0].contains("--insecure"));
     assert!(diagnostics(&["--bind", "::"], &[])[0].contains("no password or certificate"));
     config(&["--bind", "0.0.0.0", "--insecure"], &[]);

@@ -254,7 +254,7 @@ fn set_aside_log(snapshots: &Snapshots, path: &Path) -> bool {
     snapshots.log.as_ref().is_some_and(|log| log.set_aside(UNUSED))
 }
 
-/// Frees the names of the files that were set aside before, because they may have the only copy of a key.
+/// Frees the names of the files that were set aside before. They may have the only copy of a key.
 fn date_unused_files(path: &Path) -> io::Result<()> {
     files::date_files_beside(path, UNUSED, |name| name.starts_with(FILE) || name.starts_with(segments::FILE))
 }
