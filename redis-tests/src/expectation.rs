@@ -156,7 +156,7 @@ fn pairs_of(reply: &Reply, protocol: Protocol) -> Option<Vec<(Reply, Reply)>> {
     match reply {
         Reply::Map(pairs) => Some(pairs.clone()),
         Reply::Array(items) if protocol == Protocol::Resp2 && items.len() % 2 == 0 => {
-            Some(items.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+            Some(items.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone())).collect())
         }
         _ => None,
     }

@@ -440,7 +440,6 @@ impl Certificates {
     fn new() -> Certificates {
         // The installation of the cryptography provider fails if another test has already installed
         // one. That does no harm.
-        let _installed = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
         let directory = tempfile::tempdir().expect("a directory");
         let mut parameters = rcgen::CertificateParams::default();
         parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -477,7 +476,10 @@ impl Certificates {
         let certificate = |name| CertificateDer::from_pem_file(self.path(name)).expect("a certificate");
         let mut roots = RootCertStore::empty();
         roots.add(certificate("ca.pem")).expect("an authority");
-        let builder = ClientConfig::builder().with_root_certificates(roots);
+        let builder = ClientConfig::builder_with_provider(forebay_cluster::peer::tls::crypto_provider())
+            .with_safe_default_protocol_versions()
+            .expect("ring supports TLS 1.2 and 1.3")
+            .with_root_certificates(roots);
         let config = match name {
             None => builder.with_no_client_auth(),
             Some(name) => {

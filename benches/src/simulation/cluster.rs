@@ -273,5 +273,5 @@ fn copied_by(change: &StateChange) -> usize {
 }
 
 fn encoded_len(value: &impl Serialize) -> usize {
-    postcard::to_stdvec(value).expect("the state and its changes can be encoded").len()
+    postcard::to_vec(value).expect("the state and its changes can be encoded").len()
 }

@@ -126,7 +126,7 @@ impl Admitted {
 
     /// Notes that a request runs. `None` if `most` requests run already.
     pub fn busy(self: &Arc<Self>, most: usize) -> Option<Busy> {
-        self.limit.busy.fetch_update(Relaxed, Relaxed, |busy| (busy < most).then_some(busy + 1)).ok()?;
+        self.limit.busy.try_update(Relaxed, Relaxed, |busy| (busy < most).then_some(busy + 1)).ok()?;
         *self.state.waits_since.lock() = None;
         Some(Busy(Arc::clone(self)))
     }

@@ -5,7 +5,6 @@
 //! time limit and share a [`ConnectionLimit`], so strangers cannot keep nodes and health checks
 //! out.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::future::{Future, Ready, pending, ready};
 use std::io;
@@ -95,8 +94,7 @@ type ServeConnection = Arc<dyn Fn(CheckedConnection) -> BoxFuture<'static, ()> +
 /// One type for both, so that HTTP/2 is compiled once.
 type PlainOrTls<S> = tokio_util::either::Either<S, Box<tokio_rustls::server::TlsStream<S>>>;
 type Failure = Box<dyn Error + Send + Sync>;
-type Answering =
-    Either<TowerToHyperServiceFuture<Routes, Request<Incoming>>, Ready<Result<Response<Body>, Infallible>>>;
+type Answering = Either<TowerToHyperServiceFuture<Routes, Request<Incoming>>, Ready<Result<Response<Body>, !>>>;
 
 impl PeerPort {
     /// Offers the services of `routes`.
@@ -277,7 +275,7 @@ impl PeerPort {
 
 impl Service<Request<Incoming>> for CheckedService {
     type Response = Response<Body>;
-    type Error = Infallible;
+    type Error = !;
     type Future = Answering;
 
     fn call(&self, mut request: Request<Incoming>) -> Answering {

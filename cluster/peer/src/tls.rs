@@ -111,7 +111,7 @@ fn host_of(address: &str) -> &str {
 
 fn server(files: &PeerTlsFiles) -> Result<ServerConfig, PeerTlsError> {
     let PeerTlsFiles { cert, key, ca, .. } = files;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crypto_provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), Arc::clone(&provider)).build();
     let (chain, private) = pair(files)?;
     let no_pair = |problem| PeerTlsError::NoPair { cert: cert.clone(), key: key.clone(), problem };
@@ -129,7 +129,7 @@ fn client(files: &PeerTlsFiles) -> Result<ClientConfig, PeerTlsError> {
     let PeerTlsFiles { cert, key, ca, .. } = files;
     let (chain, private) = pair(files)?;
     let no_pair = |problem| PeerTlsError::NoPair { cert: cert.clone(), key: key.clone(), problem };
-    let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut config = ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(no_pair)?
         .with_root_certificates(roots(ca)?)
@@ -179,6 +179,12 @@ impl fmt::Debug for PeerTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PeerTls")
     }
+}
+
+/// The cryptography of all TLS connections.
+#[expect(deprecated, reason = "ring has no post-quantum algorithms, but builds without extra tools")]
+pub fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 #[cfg(test)]

@@ -90,8 +90,8 @@ mod tests {
     #[test]
     fn the_encoding_is_that_of_a_plain_list() {
         let (values, list) = (PerSlot::from_fn(|slot| slot), Vec::from_iter(0..SLOT_COUNT));
-        let bytes = postcard::to_stdvec(&list).unwrap();
-        assert_eq!(postcard::to_stdvec(&values).unwrap(), bytes);
+        let bytes = postcard::to_vec(&list).unwrap();
+        assert_eq!(postcard::to_vec(&values).unwrap(), bytes);
         assert_eq!(postcard::from_bytes::<PerSlot<u16>>(&bytes).unwrap(), values);
     }
 

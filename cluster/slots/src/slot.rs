@@ -66,15 +66,15 @@ fn crc16(bytes: &[u8]) -> u16 {
 /// that starts at 0.
 #[inline]
 fn strides(bytes: &[u8]) -> (u64, impl Iterator<Item = u64>) {
-    let (head, whole) = bytes.split_at(bytes.len() % STRIDE);
-    let number = |stride: &[u8]| stride.try_into().map_or(0, u64::from_be_bytes);
-    let head = match bytes.get(..STRIDE) {
+    let (head, whole) = bytes.as_rchunks::<STRIDE>();
+    let number = |stride: &[u8; STRIDE]| u64::from_be_bytes(*stride);
+    let head = match bytes.first_chunk() {
         // Shifts out the bytes that do not belong to the head. Two shifts, because a single shift
         // by 64 bits would overflow.
         Some(first) => number(first) >> 8 >> (8 * (STRIDE - 1 - head.len())),
         None => head.iter().fold(0, |number, &byte| number << 8 | u64::from(byte)),
     };
-    (head, whole.chunks_exact(STRIDE).map(number))
+    (head, whole.iter().map(number))
 }
 
 /// The register after eight more bytes.

@@ -344,7 +344,7 @@ fn read(database: &Database) -> Result<(Contents, Option<(u64, u64)>), Unreadabl
 fn open_database(path: &Path) -> Result<Database, DiskError> {
     let name = path.display().to_string();
     let file = files::open(path).map_err(|error| io_error(name.clone(), &error))?;
-    let database = FileBackend::new(file).and_then(|file| builder().create_with_backend(file));
+    let database = builder().create_with_backend(FileBackend::new(file));
     database.map_err(|error| why_not_opened(&name, error))
 }
 
@@ -362,13 +362,16 @@ fn builder() -> Builder {
 fn why_not_opened(path: &str, error: DatabaseError) -> DiskError {
     let path = path.to_owned();
     match error {
-        DatabaseError::DatabaseAlreadyOpen => DiskError::InUse { path },
+        DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => DiskError::InUse { path },
         // redb reports a file without its magic number as invalid data, and a page beyond the end of
         // the file as an unexpected end.
         DatabaseError::Storage(StorageError::Io(error))
             if !matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
         {
             io_error(path, &error)
+        }
+        DatabaseError::Storage(error @ (StorageError::Backend(_) | StorageError::Unsupported)) => {
+            DiskError::Io { path, problem: error.to_string() }
         }
         error => DiskError::Damaged { path, problem: error.to_string() },
     }
@@ -424,24 +427,24 @@ pub(super) mod tests {
     }
 
     impl redb::StorageBackend for Failing {
-        fn len(&self) -> io::Result<u64> {
+        fn len(&self) -> Result<u64, redb::BackendError> {
             self.kept.len()
         }
 
-        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
             self.kept.read(offset, out)
         }
 
-        fn set_len(&self, len: u64) -> io::Result<()> {
+        fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
             self.check()?;
             self.kept.set_len(len)
         }
 
-        fn sync_data(&self) -> io::Result<()> {
-            self.check()
+        fn sync_data(&self) -> Result<(), redb::BackendError> {
+            Ok(self.check()?)
         }
 
-        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
             self.check()?;
             self.kept.write(offset, data)
         }

@@ -140,7 +140,7 @@ impl NodeLease {
 
     fn set(&self, until: u64) {
         let unless_over = |known| (known != OVER).then_some(until);
-        let _is_over = self.until.fetch_update(Ordering::Release, Ordering::Relaxed, unless_over);
+        let _is_over = self.until.try_update(Ordering::Release, Ordering::Relaxed, unless_over);
     }
 
     fn nanoseconds(&self, at: Instant) -> u64 {

@@ -52,7 +52,7 @@ impl LocalNode {
         self: &Arc<LocalNode>,
         mut contents: Contents,
         summary: Option<SummaryWriter>,
-    ) -> Result<std::convert::Infallible, Ended> {
+    ) -> Result<!, Ended> {
         let mut tasks = Tasks::on(&tokio::runtime::Handle::current());
         let known = contents.identity.take();
         let identity = match known {

@@ -3,7 +3,6 @@
 //! another one takes over.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -135,7 +134,7 @@ impl Watcher {
     }
 
     /// Watches one node after another, for ever.
-    pub fn watch(&self) -> BoxFuture<'_, Infallible> {
+    pub fn watch(&self) -> BoxFuture<'_, !> {
         async move {
             let (mut logged, mut pause) = (LoggedProblems::default(), FIRST_PAUSE);
             let (mut last, mut replaced) = (None, Replaced::default());

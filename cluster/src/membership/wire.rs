@@ -12,7 +12,7 @@ pub(super) const MAX_MESSAGE: usize = 64 << 20;
 /// # Panics
 /// Never: our types have no maps of unknown length and nothing that postcard refuses.
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("our types can be encoded")
+    postcard::to_vec(value).expect("our types can be encoded")
 }
 
 /// Decodes the content of a message from another node.

@@ -31,7 +31,7 @@ impl<'c> Checksums<'c> {
     pub(super) fn of(content: &'c [u8]) -> Checksums<'c> {
         let mut digest = CRC.digest();
         let mut prefixes = vec![digest.clone()];
-        for step in content.chunks_exact(STEP) {
+        for step in content.as_chunks::<STEP>().0 {
             digest.update(step);
             prefixes.push(digest.clone());
         }

@@ -112,7 +112,10 @@ fn tls_config(ca_file: Option<&Path>, local: Option<&LocalTls>) -> Outcome<Arc<C
     for path in local.iter().flat_map(|local| local.ca.iter().chain([&local.cert])) {
         roots.add_parsable_certificates(certificates(path)?);
     }
-    let builder = ClientConfig::builder().with_root_certificates(roots);
+    let builder = ClientConfig::builder_with_provider(forebay_cluster::peer::tls::crypto_provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports TLS 1.2 and 1.3")
+        .with_root_certificates(roots);
     let Some(LocalTls { cert, key, ca: Some(_) }) = local else { return Ok(Arc::new(builder.with_no_client_auth())) };
     let unusable =
         |error: &dyn fmt::Display| refused(format!("{} cannot be used: {error}", key.display()), "see --tls-key");

@@ -11,7 +11,6 @@
 
 mod servers;
 
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -267,7 +266,7 @@ impl Endpoint {
     }
 
     /// Runs the probes that [`Self::recent_probe`] asks for.
-    pub(crate) async fn probe_in_advance(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn probe_in_advance(self: Arc<Self>) -> ! {
         loop {
             self.probe_wanted.notified().await;
             self.probe(Instant::now()).await;

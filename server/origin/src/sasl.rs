@@ -4,8 +4,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use hmac::digest::KeyInit;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256, Sha512};
 
 /// The largest number of iterations that a server may request, because each costs time.
@@ -124,7 +123,7 @@ fn pbkdf2<M: Mac + KeyInit>(password: &[u8], salt: &[u8], rounds: u32) -> Vec<u8
 }
 
 fn sign<M: Mac + KeyInit>(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
-    let Ok(mut mac) = <M as Mac>::new_from_slice(key) else {
+    let Ok(mut mac) = M::new_from_slice(key) else {
         unreachable!("HMAC takes keys of any length");
     };
     parts.iter().for_each(|part| mac.update(part));

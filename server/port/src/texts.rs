@@ -98,9 +98,9 @@ impl Texts {
         described: &[u32],
         formats: &[i16],
     ) -> Arc<Variant> {
-        let mut key = SmallVec::<[u8; 128]>::from_slice(&session.profile_digest);
-        key.extend_from_slice(&text.serial.to_ne_bytes());
-        key.extend_from_slice(&described.len().to_ne_bytes());
+        let mut key = SmallVec::<u8, 128>::from(&session.profile_digest[..]);
+        key.extend_from_slice_copy(&text.serial.to_ne_bytes());
+        key.extend_from_slice_copy(&described.len().to_ne_bytes());
         key.extend(described.iter().flat_map(|oid| oid.to_ne_bytes()).chain(formats.iter().map(|code| *code as u8)));
         if let Some(known) = self.variants.get(&key[..]) {
             return Arc::clone(&known);

@@ -127,7 +127,7 @@ impl Sha {
     /// Reads 40 hexadecimal digits, in upper or lower case.
     pub fn parse(digits: &[u8]) -> Option<Sha> {
         let (mut bytes, digits) = ([0; 20], <&[u8; Sha::DIGITS]>::try_from(digits).ok()?);
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in bytes.iter_mut().zip(digits.as_chunks::<2>().0) {
             *byte = (char::from(pair[0]).to_digit(16)? << 4 | char::from(pair[1]).to_digit(16)?) as u8;
         }
         Some(Sha(bytes))

@@ -5,7 +5,6 @@
 //! in the crate that awaits it. If the module were in `main.rs`, most of the server would be
 //! compiled a second time.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::fmt::Display;
 use std::io;
@@ -153,7 +152,7 @@ fn exit_code(result: Result<(), AdministerError>) -> ExitCode {
 fn prepare(config: &Config) -> Result<Runtime, Box<dyn Error>> {
     // Without this call, the first library that uses TLS would choose the cryptography provider for
     // the whole process. An error means that a provider is installed already.
-    let _installed = rustls::crypto::ring::default_provider().install_default();
+    let _installed = (*forebay_cluster::peer::tls::crypto_provider()).clone().install_default();
     logging::start(config.log)?;
     forebay_tasks::log_panics();
     let runtime = Builder::new_multi_thread()
@@ -227,8 +226,8 @@ async fn serve(config: &Config, background: &Handle) -> Result<ExitCode, StartEr
     Ok(if keeps_keys { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Logs the summary of the start, and then the advice about the tables. Never returns.
-async fn announce(node: &Node, config: &Config, ports: Ports, served: Option<ServedTables>) -> Infallible {
+/// Logs the summary of the start, and then the advice about the tables.
+async fn announce(node: &Node, config: &Config, ports: Ports, served: Option<ServedTables>) -> ! {
     summary::log_when_ready(node, config, ports).await;
     if let Some(served) = served {
         tables::log_advice(served);

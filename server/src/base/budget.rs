@@ -55,7 +55,7 @@ pub fn note_transfer() {
 
 /// Counts a round of housekeeping.
 pub fn end_round() {
-    let _none_left = TRANSFER_ROUNDS.fetch_update(Relaxed, Relaxed, |rounds| rounds.checked_sub(1));
+    let _none_left = TRANSFER_ROUNDS.try_update(Relaxed, Relaxed, |rounds| rounds.checked_sub(1));
 }
 
 /// The bytes above the limit that cause no eviction now, so that a full node can be copied.

@@ -14,7 +14,6 @@ mod thread;
 mod unfollowed;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +51,7 @@ pub fn start(driver: &CacheDriver, tasks: &mut Tasks) -> io::Result<FeedThread> 
     Ok(thread)
 }
 
-async fn lead(driver: &CacheDriver, thread: &Handle, alone_since: u64, leader: &mut Option<FeedLeader>) -> Infallible {
+async fn lead(driver: &CacheDriver, thread: &Handle, alone_since: u64, leader: &mut Option<FeedLeader>) -> ! {
     let mut checks = crate::base::beat::every(CHECK_INTERVAL);
     loop {
         let term = term(driver, alone_since);

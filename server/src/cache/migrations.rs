@@ -13,7 +13,6 @@
 
 mod leases;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -89,7 +88,7 @@ pub async fn answer(cache: &Cache, request: &[u8], is_member: bool, is_trusted: 
 }
 
 /// Ends the leases that no port renews.
-pub(super) async fn expire(cache: Arc<Cache>) -> Infallible {
+pub(super) async fn expire(cache: Arc<Cache>) -> ! {
     loop {
         let next = update(&cache, |leases| leases.expire(Instant::now())).await;
         match next {

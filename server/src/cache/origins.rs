@@ -1,7 +1,6 @@
 //! Reports members that reach different databases. A new node with another database does not join,
 //! but a member keeps its slots, because the cluster cannot tell which database is the right one.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,11 +46,9 @@ impl fmt::Debug for OwnOrigin {
 }
 
 /// Compares this node's database with that of the next member, until they are the same. The members
-/// form a ring, so some node sees any difference. Never returns.
-pub async fn compare(cache: Arc<Cache>) -> Infallible {
-    let Some(here) = cache.core.member().filter(|_| cache.origin.is_some()) else {
-        return std::future::pending().await;
-    };
+/// form a ring, so some node sees any difference.
+pub async fn compare(cache: Arc<Cache>) -> ! {
+    let Some(here) = cache.core.member().filter(|_| cache.origin.is_some()) else { std::future::pending().await };
     let (mut changes, mut same_as, mut pause) = (cache.core.changes.subscribe(), None, RETRY_INTERVAL);
     loop {
         let next = next_member(here);

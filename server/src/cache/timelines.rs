@@ -1,7 +1,6 @@
 //! Keeps the database's [`Timelines`] in the data directory and in the cluster's state, so that a
 //! node still refuses a former primary after its restart, and a new node does, too.
 
-use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,7 +36,7 @@ pub(super) async fn follow(origin: &Origin, state: &ClusterState) {
 
 /// Records each new timeline. A node whose URLs have one host clears the records, so that an
 /// operator can go back to an earlier timeline.
-pub(crate) async fn record(cache: Arc<Cache>, data_dir: Option<PathBuf>) -> Infallible {
+pub(crate) async fn record(cache: Arc<Cache>, data_dir: Option<PathBuf>) -> ! {
     let compares = cache.origin.as_ref().is_some_and(|origin| origin.config().compares_timelines());
     let mut changes = Timelines::watch();
     loop {
@@ -50,7 +49,7 @@ pub(crate) async fn record(cache: Arc<Cache>, data_dir: Option<PathBuf>) -> Infa
             _never_closed = changes.changed(), if compares => continue,
         }
         if !compares || changes.changed().await.is_err() {
-            return std::future::pending().await;
+            std::future::pending().await
         }
     }
 }

@@ -122,7 +122,7 @@ pub(crate) struct ReplicatedWork {
     /// All writes that this node has made for the session, for WAIT.
     pub(crate) written: Recorded,
     /// Other nodes that have written for the session. An [`Incarnation`] is one run of a node.
-    pub(crate) elsewhere: SmallVec<[Incarnation; 2]>,
+    pub(crate) elsewhere: SmallVec<Incarnation, 2>,
 }
 
 /// The conditions for sending the next replies.

@@ -276,7 +276,7 @@ fn add(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, options: Options) -> Re
     let (options, at) = options.parse(call)?;
     let pairs = call.args.skip(at);
     let scores = (0..pairs.len()).step_by(2).map(|at| parse_score(&pairs[at]).ok_or(CommandError::NotAFloat));
-    let scores: SmallVec<[f64; 8]> = scores.collect::<Result<_, _>>()?;
+    let scores: SmallVec<f64, 8> = scores.collect::<Result<_, _>>()?;
     let changes = keyspace.changes();
     let counted = keyspace.update_sorted_set(&call.keys[0], !options.only_known, |set| {
         let (mut counted, mut last) = (0, None);

@@ -11,7 +11,6 @@ mod message;
 mod nearest;
 
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -61,8 +60,8 @@ struct Reporter<'n> {
 }
 
 /// Reports this process's reads, for ever.
-pub async fn report(core: Arc<Core>) -> Infallible {
-    let Some(cluster) = &core.cluster else { return std::future::pending().await };
+pub async fn report(core: Arc<Core>) -> ! {
+    let Some(cluster) = &core.cluster else { std::future::pending().await };
     let (reports, offers) = Default::default();
     let mut reporter =
         Reporter { core: &core, cluster, nearest: Nearest::new(), reports, offers, uses_sent_at: Instant::now() };

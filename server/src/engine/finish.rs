@@ -92,11 +92,11 @@ pub struct SleepTime {
 
 /// The loads that a request waits for.
 pub struct Loads {
-    pub(super) flights: SmallVec<[Joined; 1]>,
+    pub(super) flights: SmallVec<Joined, 1>,
 }
 
 /// The results of a request's loads. The next run can use them even if the store did not keep them.
-type LoadResults = SmallVec<[LoadResult; 1]>;
+type LoadResults = SmallVec<LoadResult, 1>;
 
 impl Engine {
     /// Resumes a request that had to wait. Returns when the reply is written. Returns

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use forebay_cluster::peer::FailedLogins;
+use forebay_cluster::peer::tls::crypto_provider;
 use forebay_origin::Diagnostic;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem};
@@ -106,12 +107,15 @@ fn server_config(
     key: PrivateKeyDer<'static>,
     roots: Option<RootCertStore>,
 ) -> Result<ServerConfig, Diagnostic> {
+    let builder = ServerConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports TLS 1.2 and 1.3");
     let builder = match roots {
-        None => ServerConfig::builder().with_no_client_auth(),
+        None => builder.with_no_client_auth(),
         Some(roots) => {
-            let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).build();
+            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crypto_provider()).build();
             let verifier = verifier.map_err(|error| Diagnostic::unplaced("--tls-ca", error.to_string(), ""))?;
-            ServerConfig::builder().with_client_cert_verifier(verifier)
+            builder.with_client_cert_verifier(verifier)
         }
     };
     builder.with_single_cert(chain, key).map_err(|error| {

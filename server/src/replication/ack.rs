@@ -19,7 +19,7 @@ use super::slot_log::{Replica, SlotLog};
 /// as soon as replicas have processed these records. Empty if the slots have no replicas.
 #[derive(Clone, Debug, Default)]
 pub struct Recorded {
-    pub(super) marks: SmallVec<[Mark; 2]>,
+    pub(super) marks: SmallVec<Mark, 2>,
     /// True if the changes are in the append-only log, and their reply must wait for its sync.
     pub awaits_disk: bool,
 }
@@ -456,8 +456,8 @@ impl Replication {
 
     /// The peers that a request expects its acknowledgements from: the `wanted` first ones of each slot. The
     /// others answer after their next batch, so a late peer delays requests only until then.
-    fn prompt_peers<'m>(&self, slots: impl Iterator<Item = &'m [Mark]>, wanted: usize) -> SmallVec<[NodeNumber; 4]> {
-        let mut ranks: SmallVec<[_; 8]> = self.peers.read().values().map(|peer| peer.rank()).collect();
+    fn prompt_peers<'m>(&self, slots: impl Iterator<Item = &'m [Mark]>, wanted: usize) -> SmallVec<NodeNumber, 4> {
+        let mut ranks: SmallVec<_, 8> = self.peers.read().values().map(|peer| peer.rank()).collect();
         ranks.sort_unstable();
         let mut prompt = SmallVec::new();
         for of_slot in slots {

@@ -102,7 +102,7 @@ pub enum Effect<'r> {
     /// The owner has run this command. The argument at index `key_at` is the key. `size` describes
     /// the key's value after the command: the bytes of a string, or the number of a collection's
     /// elements. Hash fields with a deadline do not count.
-    Run { db: u16, now: UnixMillis, key_at: u64, size: u64, args: SmallVec<[&'r [u8]; 8]> },
+    Run { db: u16, now: UnixMillis, key_at: u64, size: u64, args: SmallVec<&'r [u8], 8> },
     /// One command has made these changes. They become visible together, also if the owner dies.
     Together { effects: Vec<Effect<'r>> },
     /// The database was emptied. `None` stands for all databases that clients can select. The
@@ -629,7 +629,7 @@ impl ReplicaReply {
             Kind::Return => ReplicaReply::Return { slot },
             Kind::Clock => ReplicaReply::Clock { now: reader.time()? },
             Kind::Renew => ReplicaReply::Renew,
-            Kind::Sync => ReplicaReply::Synced { records: Some(reader.number()?).filter(|_| slot != 0) },
+            Kind::Sync => ReplicaReply::Synced { records: (slot != 0).then_some(reader.number()?) },
             _ => return Err(MalformedRecord),
         };
         reader.end(reply)

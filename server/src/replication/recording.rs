@@ -73,7 +73,7 @@ impl Replication {
         // The sort is stable, so the changes of a key keep their order.
         changes.sort_by_key(|KeyChange { key, .. }| (key.slot(), key.hash(), key.db(), key.bytes()));
         let by_key = changes.chunk_by(|one, next| one.key.is_same(&next.key));
-        let keys: SmallVec<[_; 4]> = by_key.map(|changes| self.changed_key(changes)).collect();
+        let keys: SmallVec<_, 4> = by_key.map(|changes| self.changed_key(changes)).collect();
         let share_slot = keys.iter().all(|changed| changed.key.slot() == keys[0].key.slot());
         let may_join = keys.len() > 1 && self.guards.has(Guard::Record);
         if may_join && share_slot {
@@ -208,7 +208,7 @@ impl Replication {
         large: Option<Bytes>,
         recorded: &mut Recorded,
     ) {
-        let mut tickets = SmallVec::<[Option<u64>; 4]>::new();
+        let mut tickets = SmallVec::<Option<u64>, 4>::new();
         self.backlog.keep_own(&mut log.last_effect, record, large.as_deref().unwrap_or_default());
         let parts = large.map_or_else(Vec::new, |large| vec![std::mem::take(record).into(), large]);
         log.send(Shared::with_parts(parts, record, 1), Delivery::Batched, |ticket| tickets.push(ticket));
@@ -352,7 +352,7 @@ fn write_as_run(
         return false;
     };
     let counts: Vec<String>;
-    let mut commands: SmallVec<[_; 1]> = changes.iter().map(|change| args_of(change.replay)).collect();
+    let mut commands: SmallVec<_, 1> = changes.iter().map(|change| args_of(change.replay)).collect();
     let args = if commands.len() == 1 {
         commands.remove(0)
     } else {
@@ -365,7 +365,7 @@ fn write_as_run(
     true
 }
 
-fn args_of(replay: Replay<'_>) -> SmallVec<[&[u8]; 8]> {
+fn args_of(replay: Replay<'_>) -> SmallVec<&[u8], 8> {
     match replay {
         Replay::Value => SmallVec::new(),
         Replay::Request(args) => args.iter().collect(),

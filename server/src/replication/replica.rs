@@ -297,7 +297,7 @@ impl Replication {
         source: &Source<'_>,
         (number, record, bytes): (u64, &Record<'_>, &Bytes),
         arrival: &mut Option<IncomingValue<'_>>,
-    ) -> Result<SmallVec<[ReplicaReply; 1]>, PeerStreamError> {
+    ) -> Result<SmallVec<ReplicaReply, 1>, PeerStreamError> {
         let (arrived, superseded) = arrival.take().map(IncomingValue::into_parts).unzip();
         let mut arrived = arrived.flatten();
         let (Source { from, stream, lane, .. }, records) = (*source, records_of_slots(record));
@@ -308,7 +308,7 @@ impl Replication {
         }
         let has_other_owner = |record: &Record<'_>| self.log(record.slot()).lock().has_other_owner(from);
         let is_refused = records.len() > 1 && records.iter().any(has_other_owner);
-        let (mut replies, mut logged) = (SmallVec::new(), SmallVec::<[_; 4]>::new());
+        let (mut replies, mut logged) = (SmallVec::new(), SmallVec::<_, 4>::new());
         for (record, encoded) in records.iter().zip(record.encoded_parts(bytes)) {
             let (slot, mut log) = (record.slot(), self.log(record.slot()).lock());
             let (before, is_catching_up) = (log.position, log.is_catching_up_by(stream));

@@ -38,7 +38,7 @@ pub(super) struct SlotLog {
     /// This node's replica is known or likely to lack effects, and its sync has not ended.
     pub(super) is_behind: bool,
     /// The replicas on other nodes, if this node owns the slot.
-    pub(super) replicas: SmallVec<[Replica; 2]>,
+    pub(super) replicas: SmallVec<Replica, 2>,
     /// The replicas that answer the slot's reads, if this node owns it.
     pub(super) readers: Option<Box<SlotReaders>>,
     /// The cluster can promote this node's replica.
@@ -191,7 +191,7 @@ impl Replica {
     /// needs a new `Follow` or a full sync first.
     pub(super) fn complete_after(&self, ticket: u64) -> Option<u64> {
         let Stage::Following { from } = self.stage else { return None };
-        Some(from.max(ticket)).filter(|_| !self.is_outdated())
+        (!self.is_outdated()).then(|| from.max(ticket))
     }
 
     /// True if the replica is complete, or will be when it has processed the records under way.
@@ -384,7 +384,7 @@ impl SlotLog {
     /// the two nodes did not know the latest cluster state yet.
     pub(super) fn offer_again(&mut self, slot: u16) {
         let refused = |replica: &&Replica| replica.stage == Stage::Refused && !replica.is_outdated();
-        let numbers: SmallVec<[NodeNumber; 2]> =
+        let numbers: SmallVec<NodeNumber, 2> =
             self.replicas.iter().filter(refused).map(|replica| replica.peer.number).collect();
         numbers.into_iter().for_each(|number| self.follow(slot, number));
     }

@@ -17,7 +17,7 @@ pub struct WriteSpec {
     /// It uses only the members that its arguments name.
     pub only_named: bool,
     /// The positions of the fields or members that it sets.
-    pub sets: fn(Args<'_>) -> SmallVec<[u32; 16]>,
+    pub sets: fn(Args<'_>) -> SmallVec<u32, 16>,
 }
 
 /// The change to write for a command that has run. `None` if there is nothing to write.

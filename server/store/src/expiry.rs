@@ -246,7 +246,7 @@ impl Shard {
     fn expire_bucket(&mut self, pass: &mut SlotPass, work: &mut ShardWork<'_>) -> bool {
         let seed = self.seed();
         let Some(database) = self.database(pass.db) else { return true };
-        let mut dead = SmallVec::<[u64; 16]>::new();
+        let mut dead = SmallVec::<u64, 16>::new();
         let mut hashes = Vec::new();
         let position = database.table(pass.slot).scan(pass.position, |entry| {
             work.looked_at += 1;

@@ -40,7 +40,7 @@ struct KeyLoads {
     slot: u16,
     key: Box<[u8]>,
     /// One ticket for each load. Nearly always there is only one.
-    tickets: SmallVec<[u64; 1]>,
+    tickets: SmallVec<u64, 1>,
 }
 
 impl Loads {

@@ -45,7 +45,7 @@ impl Store {
             self.unless_locked(key, |_, table| _ = table.prefetch(key.hash()));
         }
         // A quarter of the entries is in an overflow bucket, which needs one more pass.
-        let mut deeper: SmallVec<[&Key<'_>; MAX_PREFETCHED]> = SmallVec::new();
+        let mut deeper: SmallVec<&Key<'_>, MAX_PREFETCHED> = SmallVec::new();
         for key in keys {
             self.prefetch_unless_locked(key, |shard, bucket| {
                 if !bucket.visit_likely(Entry::prefetch) {

@@ -22,7 +22,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use forebay_platform::net::NetStream;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

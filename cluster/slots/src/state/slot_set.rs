@@ -205,15 +205,15 @@ mod tests {
 
     #[test]
     fn all_slots_take_a_handful_of_bytes() {
-        assert!(postcard::to_stdvec(&SlotSet::all()).unwrap().len() < 8);
+        assert!(postcard::to_vec(&SlotSet::all()).unwrap().len() < 8);
         let every_other: SlotSet = (0..SLOT_COUNT).step_by(2).collect();
-        assert!(postcard::to_stdvec(&every_other).unwrap().len() <= usize::from(SLOT_COUNT) + 2);
+        assert!(postcard::to_vec(&every_other).unwrap().len() <= usize::from(SLOT_COUNT) + 2);
     }
 
     #[test]
     fn slots_that_do_not_exist_are_not_read() {
         for runs in [vec![(0u16, 16_385u16)], vec![(16_384, 1)], vec![(u16::MAX, u16::MAX); 100_000]] {
-            let bytes = postcard::to_stdvec(&runs).unwrap();
+            let bytes = postcard::to_vec(&runs).unwrap();
             assert!(postcard::from_bytes::<SlotSet>(&bytes).is_err(), "{:?}", runs[0]);
         }
         assert!(!SlotSet::all().contains(SLOT_COUNT));
@@ -238,7 +238,7 @@ mod tests {
             prop_assert_eq!(set.is_empty(), model.is_empty());
             prop_assert!(set.iter().eq(model.iter().copied()));
             prop_assert!((0..SLOT_COUNT).all(|slot| set.contains(slot) == model.contains(&slot)));
-            let bytes = postcard::to_stdvec(&set).unwrap();
+            let bytes = postcard::to_vec(&set).unwrap();
             prop_assert_eq!(postcard::from_bytes::<SlotSet>(&bytes).unwrap(), set);
         }
     }

@@ -56,6 +56,6 @@ fn a_cluster_id_is_32_digits() {
 
 #[test]
 fn a_state_of_too_few_slots_is_not_read() {
-    let bytes = postcard::to_stdvec(&vec![Slot::default(); usize::from(SLOT_COUNT) - 1]).unwrap();
+    let bytes = postcard::to_vec(&vec![Slot::default(); usize::from(SLOT_COUNT) - 1]).unwrap();
     assert!(postcard::from_bytes::<PerSlot<Slot>>(&bytes).is_err());
 }

@@ -28,7 +28,8 @@ impl Clients {
         let (latest, mut has_expired) = ((written == Outcome::Written).then(now)? + TTL + TTL / 10, false);
         while now() < latest + TTL / 2 {
             let (node, asked) = (self.world.any_member().name, now());
-            match Some(outcome(&self.pool.call(node, &format!("GET {key}")).await)).filter(|_| is_calm())? {
+            let reply = self.pool.call(node, &format!("GET {key}")).await;
+            match is_calm().then(|| outcome(&reply))? {
                 Outcome::Seen(None) if now() < began + TTL => {
                     fail(format!("{key} is missing at {node} before its expiry"))
                 }

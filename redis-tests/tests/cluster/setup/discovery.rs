@@ -31,9 +31,9 @@ fn a_cluster_forms_and_a_new_node_joins_by_dns_addresses() {
 fn nodes_discover_each_other_by_srv_records_with_ports() {
     let service = "_peer._tcp.forebay.test";
     let (mut cluster, mut dns) = prepare(3, service);
-    for node in 0..3 {
-        let host = format!("node-{node}.test");
-        dns.add_address(&host, cluster.nodes[node].host());
+    for (number, node) in cluster.nodes.iter().enumerate() {
+        let host = format!("node-{number}.test");
+        dns.add_address(&host, node.host());
         dns.add_service(service, &host, PORTS.peer);
     }
     let unused_port = 9;

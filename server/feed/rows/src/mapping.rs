@@ -402,7 +402,7 @@ impl BoundRule {
         mapped: &mut Mapped,
     ) {
         let Some(columns) = &self.captures else { return into.add_all(&self.group) };
-        let captures: SmallVec<[_; 2]> = columns.iter().copied().map(value_of).collect();
+        let captures: SmallVec<_, 2> = columns.iter().copied().map(value_of).collect();
         if captures.iter().any(|capture| matches!(capture, CaptureValue::Null)) {
             mapped.null_keys += 1;
             return;
@@ -411,7 +411,7 @@ impl BoundRule {
             CaptureValue::Known(value) => Some(&**value),
             CaptureValue::Null | CaptureValue::Unknown => None,
         });
-        let Some(values) = values.collect::<Option<SmallVec<[_; 2]>>>() else {
+        let Some(values) = values.collect::<Option<SmallVec<_, 2>>>() else {
             mapped.untold_keys += 1;
             return into.add_all(&self.group);
         };

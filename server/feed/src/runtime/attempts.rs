@@ -1,6 +1,5 @@
 //! Follows a source of changes, and tries again after each failure.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -27,7 +26,7 @@ pub(crate) trait Source {
     fn context(&mut self) -> &mut FeedContext;
 
     /// Follows the source. Returns only when this ends, with the reason.
-    fn follow(&mut self) -> impl Future<Output = Result<Infallible, End>> + Send;
+    fn follow(&mut self) -> impl Future<Output = Result<!, End>> + Send;
 
     /// Called when the connection was lost or could not be opened, when the server refused a
     /// request, or when an administrator has to solve a problem first.

@@ -13,7 +13,6 @@
 //! If logins fail although there is no sign, a commit counts as proof, because the application
 //! evidently still uses the server.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -190,8 +189,8 @@ impl ServerVerifier {
     }
 
     /// Probes while the feed has connections.
-    pub(crate) async fn watch(&self) -> Infallible {
-        let Some(endpoints) = &self.endpoints else { return std::future::pending().await };
+    pub(crate) async fn watch(&self) -> ! {
+        let Some(endpoints) = &self.endpoints else { std::future::pending().await };
         let mut changes = self.followed.subscribe();
         loop {
             let _never_closed = changes.wait_for(Option::is_some).await.is_ok();

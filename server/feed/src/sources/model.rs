@@ -1,6 +1,5 @@
 //! The feed `wal` of the simulator's [model](forebay_origin::model): polls its commit log.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -36,7 +35,7 @@ impl Source for Poller {
         &mut self.context
     }
 
-    async fn follow(&mut self) -> Result<Infallible, End> {
+    async fn follow(&mut self) -> Result<!, End> {
         let (mut session, mut next_mark) = (self.connect().await?, Instant::now());
         self.poll(&mut session).await?;
         self.context.follows();

@@ -83,6 +83,7 @@ fn hint(error: &io::Error, verify: Verify) -> &'static str {
 }
 
 fn client_config(verify: Verify, files: &TlsFiles) -> Result<ClientConfig, String> {
+    #[expect(deprecated, reason = "ring has no post-quantum algorithms, but builds without extra tools")]
     let provider = Arc::new(ring::default_provider());
     let in_words = |error: Error| format!("TLS: {error}");
     let versions = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();

@@ -21,7 +21,7 @@ const DIGITS: usize = 40;
 const MAX_PARAMETER_BYTES: usize = 16 << 10;
 
 /// A key. Most need no allocation.
-pub type QueryKey = SmallVec<[u8; 256]>;
+pub type QueryKey = SmallVec<u8, 256>;
 
 /// The digest of a query's text, which has the types of its parameters as casts.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,10 +71,10 @@ pub fn key_of(handle: &[u8], parameters: &[u8]) -> Result<QueryKey, KeyError> {
     if parameters.first() != Some(&b'[') {
         return Err(KeyError::Parameters);
     }
-    let mut key = QueryKey::from_slice(KEY_PREFIX.as_bytes());
-    key.extend_from_slice(digest);
+    let mut key = QueryKey::from(KEY_PREFIX.as_bytes());
+    key.extend_from_slice_copy(digest);
     if lists.is_empty() {
-        key.extend_from_slice(parameters);
+        key.extend_from_slice_copy(parameters);
     } else {
         nest(&mut key, lists, parameters)?;
     }
@@ -106,7 +106,7 @@ fn nest(key: &mut QueryKey, lists: &[u8], parameters: &[u8]) -> Result<(), KeyEr
     for (at, value) in values.iter().enumerate() {
         key.push(if at == 0 { b'[' } else { b',' });
         key.extend(list.as_ref().is_some_and(|list| list.start == at).then_some(b'['));
-        key.extend_from_slice(value.get().as_bytes());
+        key.extend_from_slice_copy(value.get().as_bytes());
         if list.as_ref().is_some_and(|list| list.end == at + 1) {
             key.push(b']');
             list = next()?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::load::Value;
@@ -25,10 +25,10 @@ const LARGEST_ON_WORKER: usize = 64 << 10;
 /// A result for each key of a query.
 #[derive(Debug)]
 pub(crate) struct Results<'g> {
-    pub(crate) keys: SmallVec<[KeyResult; 1]>,
+    pub(crate) keys: SmallVec<KeyResult, 1>,
     limits: QueryLimits<'g>,
     /// The bytes of each key's rows, and their sum.
-    sizes: SmallVec<[usize; 1]>,
+    sizes: SmallVec<usize, 1>,
     bytes: usize,
     /// A place in [`QueryLimits::large_values`].
     place: Option<SemaphorePermit<'g>>,
@@ -95,9 +95,9 @@ impl<'g> Results<'g> {
     /// The results of `keys` absent keys.
     pub(crate) fn new(keys: usize, limits: QueryLimits<'g>) -> Self {
         Results {
-            keys: smallvec![Ok(Found::default()); keys],
+            keys: std::iter::repeat_n(Ok(Found::default()), keys).collect(),
             limits,
-            sizes: smallvec![0; keys],
+            sizes: std::iter::repeat_n(0, keys).collect(),
             bytes: 0,
             place: None,
             latest_to_drop: None,

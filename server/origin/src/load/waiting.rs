@@ -26,7 +26,7 @@ impl WaitingLoads {
     /// Counts one more load, or refuses it.
     pub(crate) fn enter(self: &Arc<Self>, of_group: &Arc<AtomicUsize>) -> Option<Waiting> {
         let below_cap = |waiting: usize| (waiting < self.cap).then_some(waiting + 1);
-        if self.waiting.fetch_update(Ordering::Relaxed, Ordering::Relaxed, below_cap).is_err() {
+        if self.waiting.try_update(Ordering::Relaxed, Ordering::Relaxed, below_cap).is_err() {
             self.refused.fetch_add(1, Ordering::Relaxed);
             return None;
         }

@@ -13,7 +13,7 @@ use crate::rule::spelling::unhex;
 use crate::session::{MatchedKey, SessionError};
 
 /// A value for each parameter of a plan.
-pub(super) type Values = SmallVec<[Bytes; 2]>;
+pub(super) type Values = SmallVec<Bytes, 2>;
 
 /// The text of a parameter for Postgres, and its worst reading.
 type Read = (String, Reading);

@@ -96,7 +96,7 @@ pub(super) struct Progress {
     /// The statements before the first step that have not ended.
     preludes: usize,
     /// The ids of the named statements.
-    named: SmallVec<[u64; 4]>,
+    named: SmallVec<u64, 4>,
     /// True if an earlier exchange has prepared one of them.
     reuses: bool,
     parameters: Vec<u32>,

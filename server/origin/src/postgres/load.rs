@@ -59,7 +59,7 @@ impl PostgresSession {
         keys: &[&MatchedKey],
         results: &mut Results<'_>,
     ) -> Result<(), SessionError> {
-        let mut asked: SmallVec<[Asked<'_>; 1]> = SmallVec::with_capacity(keys.len());
+        let mut asked: SmallVec<Asked<'_>, 1> = SmallVec::with_capacity(keys.len());
         for (index, key) in keys.iter().enumerate() {
             if plan.is_doubtful(key) && !Box::pin(self.reads(plan, key)).await? {
                 results.keys[index] = Ok(Found { is_unfit: true, ..Found::default() });
@@ -108,7 +108,7 @@ impl PostgresSession {
         loop {
             let is_checked = self.is_checked(wrapped);
             let described = if is_checked { &[][..] } else { &wrapped.signatures };
-            let mut steps: SmallVec<[Step<'_>; 3]> = described.iter().map(|query| Step::Describe(&query.sql)).collect();
+            let mut steps: SmallVec<Step<'_>, 3> = described.iter().map(|query| Step::Describe(&query.sql)).collect();
             steps.push(Step::Run(&wrapped.statement, &arguments));
             self.send(&steps, results.time_limit()).await?;
             let mut reader = RowReader::new(&plan.load, described, asked.iter().map(|(index, _)| *index));

@@ -33,7 +33,7 @@ pub(super) struct RowReader<'p> {
     undescribed: &'p [Signature],
     /// True if a query has another description than in the plan. Then the rows are of no use.
     is_outdated: bool,
-    keys: SmallVec<[AskedKey; 1]>,
+    keys: SmallVec<AskedKey, 1>,
     head: Option<DataRowBody>,
 }
 
@@ -149,7 +149,7 @@ impl<'p> RowReader<'p> {
     fn element(&self, cells: &mut Cells<'_>) -> Result<Result<Option<Value>, KeyProblem>, SessionError> {
         let Load { shape, columns, .. } = self.load;
         if self.load.is_verbatim {
-            let cells = columns.iter().map(|_| cells.next()).collect::<Result<SmallVec<[_; 16]>, _>>()?;
+            let cells = columns.iter().map(|_| cells.next()).collect::<Result<SmallVec<_, 16>, _>>()?;
             return Ok(Ok(Some(Value::List(vec![wire_result::data_row(&cells)]))));
         }
         if *shape == Shape::Rows {

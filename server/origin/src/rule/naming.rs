@@ -48,7 +48,7 @@ impl Naming {
         let mut values = values.into_iter();
         let indexes = || (0..self.pattern.names().len()).filter(|index| !self.open.has(*index));
         let captures = indexes().map(|index| self.fixed.get(&index).map(String::as_bytes).or_else(|| values.next()));
-        let captures: SmallVec<[_; 2]> = captures.collect::<Option<_>>()?;
+        let captures: SmallVec<_, 2> = captures.collect::<Option<_>>()?;
         if !self.is_of_parts() {
             return Some(Vec::from_iter(self.pattern.key(&captures)));
         }

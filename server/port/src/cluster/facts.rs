@@ -3,7 +3,6 @@
 //! Without facts, the port answers no read, and counts every statement as a write. A port that
 //! nobody uses asks for nothing, and its next statement waits briefly for new facts.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -129,7 +128,7 @@ impl Facts {
 }
 
 /// Polls for ever.
-pub(crate) async fn poll(shared: &Shared) -> Infallible {
+pub(crate) async fn poll(shared: &Shared) -> ! {
     let (facts, mut poller) = (&shared.facts, Poller::default());
     loop {
         let outcome = poller.poll(shared).await;

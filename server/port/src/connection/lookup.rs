@@ -121,7 +121,7 @@ impl Connection {
             let at_parse = self.shared.sessions.get(&read.parsed_in?)?;
             (at_parse.profile_digest == session.profile_digest).then_some(())?;
         }
-        let formats: SmallVec<[i16; 32]> = binding.result_formats().collect();
+        let formats: SmallVec<i16, 32> = binding.result_formats().collect();
         let description = request.statement.description.lock();
         let variant = self.shared.texts.variant(&read.lifted.text, session, &description.parameters, &formats);
         // Postgres refuses a list of formats that does not fit the columns.

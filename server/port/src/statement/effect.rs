@@ -20,7 +20,7 @@ pub(crate) struct Effect {
     /// True if it may change the catalog.
     pub(crate) migrates: bool,
     /// In the order of the text.
-    pub(crate) changes: SmallVec<[Change; 1]>,
+    pub(crate) changes: SmallVec<Change, 1>,
 }
 
 /// A change of the session.

@@ -22,7 +22,7 @@ const KEPT_REPLY: usize = 64 << 10;
 /// An argument of a command.
 enum Argument<'a> {
     Text(&'a [u8]),
-    Integer(SmallVec<[u8; 24]>),
+    Integer(SmallVec<u8, 24>),
     Double(FormattedDouble),
 }
 
@@ -118,7 +118,7 @@ fn may_call(_: &Lua, context: &Context, args: &StackArgs) -> mlua::Result<Value>
 }
 
 fn with_args<T>(context: &Context, args: &StackArgs, run: impl FnOnce(Args<'_>) -> mlua::Result<T>) -> mlua::Result<T> {
-    let mut arguments = SmallVec::<[_; 8]>::new();
+    let mut arguments = SmallVec::<_, 8>::new();
     for value in args.iter() {
         arguments.push(match value {
             StackValue::Text(text) => Argument::Text(text),
@@ -129,7 +129,7 @@ fn with_args<T>(context: &Context, args: &StackArgs, run: impl FnOnce(Args<'_>) 
     if arguments.is_empty() {
         return refuse("Please specify at least one argument for this redis lib call");
     }
-    let slices: SmallVec<[&[u8]; 8]> = arguments.iter().map(Argument::as_bytes).collect();
+    let slices: SmallVec<&[u8], 8> = arguments.iter().map(Argument::as_bytes).collect();
     // One string can be passed many times.
     context.step_of_output(slices.iter().map(|slice| slice.len()).sum())?;
     run(Args::from(&slices[..]))
@@ -138,7 +138,7 @@ fn with_args<T>(context: &Context, args: &StackArgs, run: impl FnOnce(Args<'_>) 
 impl Argument<'_> {
     fn of_number(number: f64) -> Self {
         match number::whole(number) {
-            Some(integer) => Argument::Integer(SmallVec::from_slice(itoa::Buffer::new().format(integer).as_bytes())),
+            Some(integer) => Argument::Integer(SmallVec::from(itoa::Buffer::new().format(integer).as_bytes())),
             None => Argument::Double(format_double(number)),
         }
     }

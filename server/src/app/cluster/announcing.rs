@@ -1,6 +1,5 @@
 //! Keeps this member's settings in the cluster's state ([`crate::core::member::settings`]).
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,9 +21,8 @@ use crate::node::Node;
 /// The interval of the checks, because `CONFIG SET` and new tables change the settings.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Never returns.
-pub async fn keep_announced(node: Node) -> Infallible {
-    let Some(here) = node.member() else { return std::future::pending().await };
+pub async fn keep_announced(node: Node) -> ! {
+    let Some(here) = node.member() else { std::future::pending().await };
     let mut checks = beat::every(CHECK_INTERVAL);
     loop {
         checks.tick().await;

@@ -1,7 +1,6 @@
 //! Applies each new cluster state to this node: its groups (which keys are loaded, and by which
 //! query), its roles and its topology.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -26,12 +25,7 @@ use crate::replication::{Host, Replication, SlotRole};
 use crate::writes::behind;
 
 /// Applies each new state, for ever. `has_no_peers` is true if no other nodes are configured.
-pub async fn follow(
-    node: Node,
-    membership: Arc<Membership>,
-    replication: Arc<Replication>,
-    has_no_peers: bool,
-) -> Infallible {
+pub async fn follow(node: Node, membership: Arc<Membership>, replication: Arc<Replication>, has_no_peers: bool) -> ! {
     let (mut states, mut numbers) = (membership.state(), membership.number());
     let host = Arc::new(ReplicationHost::new(node.clone()));
     let mut groups = Follower::new(Arc::clone(&node.cache));
@@ -44,7 +38,7 @@ pub async fn follow(
         let number = *numbers.borrow_and_update();
         let state = Arc::clone(&states.borrow_and_update());
         if node.snapshots.is_final() {
-            return std::future::pending().await;
+            std::future::pending().await
         }
         // A changed groups file is shared before this process serves anything.
         if let Some(number) = number.filter(|_| !is_adopted)

@@ -1,7 +1,6 @@
 //! The work that the cluster state assigns to this node: handing slots over, and reporting how
 //! up to date its replicas are when a slot has no owner.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -57,7 +56,7 @@ struct Attempt {
 /// at the origin, which may be slow. So slots with such writes are handed over separately, and
 /// requests for the other slots do not wait for these writes. Slots with writes under way are not
 /// skipped, because a busy slot may have one at every moment.
-pub async fn hand_over(node: Node, membership: Arc<Membership>) -> Infallible {
+pub async fn hand_over(node: Node, membership: Arc<Membership>) -> ! {
     let (mut states, numbers) = (membership.state(), membership.number());
     let (mut quiet_pace, mut busy_pace) = (HandoverBackoff::new(), HandoverBackoff::new());
     loop {
@@ -121,7 +120,7 @@ impl Attempt {
 /// Reports the positions of this node's replicas of slots without an owner, for ever. A
 /// position says which effects a replica has. For each slot, the replica with the highest
 /// position becomes the owner.
-pub async fn report(node: Node, membership: Arc<Membership>) -> Infallible {
+pub async fn report(node: Node, membership: Arc<Membership>) -> ! {
     let (mut changes, numbers) = (node.changes.subscribe(), membership.number());
     loop {
         // This epoch has been applied, so effects of a former owner are refused, and the positions

@@ -103,7 +103,7 @@ pub(super) fn path(text: &str) -> Result<PathBuf, BadValue> {
 }
 
 pub(super) fn path_or_none(text: &str) -> Result<Option<PathBuf>, BadValue> {
-    Ok(Some(PathBuf::from(text)).filter(|_| !text.is_empty()))
+    Ok((!text.is_empty()).then(|| PathBuf::from(text)))
 }
 
 pub(super) fn port(text: &str) -> Result<u16, BadValue> {

@@ -1,7 +1,6 @@
 //! Reads the certificates again when their files change, and warns before they expire. Open
 //! connections keep theirs.
 
-use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,7 +49,7 @@ async fn follow(
     of: &'static str,
     files: Vec<PathBuf>,
     reload: impl Fn() -> Result<(), String> + Send + Sync + 'static,
-) -> Infallible {
+) -> ! {
     let certificate = files[0].clone();
     let (files, reload) =
         (Arc::new(files), Arc::new(move || reload().map(|()| CertificateExpiry::of_file(&certificate))));

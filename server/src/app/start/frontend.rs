@@ -11,7 +11,6 @@
 //! nothing. It has no listener for other nodes, so none can send it replicas. DEBUG, which could
 //! write in other ways, is disabled.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use forebay_cluster::discovery::Seeds;
@@ -65,7 +64,7 @@ pub(crate) fn follow_as_frontend(node: &Node, tasks: &mut Tasks) {
 }
 
 /// Routes requests by the newest state of the cluster, for ever.
-async fn follow(node: Node, watcher: Arc<Watcher>) -> Infallible {
+async fn follow(node: Node, watcher: Arc<Watcher>) -> ! {
     let mut states = watcher.state();
     let incarnation = Incarnation(rand::random());
     loop {

@@ -97,7 +97,7 @@ fn ports(config: &Config) -> [(&'static str, Option<u16>); 7] {
     let is_sidecar = config.postgres.as_ref().is_some_and(|postgres| !postgres.cache.is_empty());
     let (listeners, cluster) = (&config.listeners, config.role.member().filter(|_| !is_sidecar));
     [
-        ("--port", Some(listeners.port).filter(|_| !is_sidecar)),
+        ("--port", (!is_sidecar).then_some(listeners.port)),
         ("--direct-port", listeners.direct_port.filter(|_| !is_sidecar)),
         ("--http-port", listeners.http_port),
         ("--metrics-port", listeners.metrics_port),

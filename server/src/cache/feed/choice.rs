@@ -5,7 +5,6 @@
 //! gains, so a group that changes its feed misses no commit.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -38,8 +37,8 @@ impl ConsideredGroups {
 }
 
 /// Runs as long as this node is the feed leader.
-pub(super) async fn choose(cache: Arc<Cache>, considered: ConsideredGroups) -> Infallible {
-    let Some(origin) = &cache.origin else { return std::future::pending().await };
+pub(super) async fn choose(cache: Arc<Cache>, considered: ConsideredGroups) -> ! {
+    let Some(origin) = &cache.origin else { std::future::pending().await };
     let (endpoint, mut changes) = (origin.endpoint_of_feeds(), origin.watch_groups());
     let (mut decided, mut generation, mut reviewed_at) = (Decided::new(), endpoint.generation(), Instant::now());
     loop {

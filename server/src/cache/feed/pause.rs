@@ -4,7 +4,6 @@
 //! leader. While it says "pause", the feeds have no groups, and these are unfollowed. The feed leader
 //! reports its progress in a second fact, for which the command waits.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,10 +28,8 @@ const ATTEMPT_LIMIT: Duration = Duration::from_secs(30);
 const MOST_NAMED: usize = 10;
 
 /// Works on each request until it is fulfilled, as long as this node is the feed leader.
-pub(super) async fn serve(cache: Arc<Cache>) -> Infallible {
-    let (Some(origin), Some(member)) = (&cache.origin, cache.core.member()) else {
-        return std::future::pending().await;
-    };
+pub(super) async fn serve(cache: Arc<Cache>) -> ! {
+    let (Some(origin), Some(member)) = (&cache.origin, cache.core.member()) else { std::future::pending().await };
     let (mut changes, mut interval) = (member.membership.state(), CHECK_INTERVAL);
     loop {
         let state = Arc::clone(&changes.borrow_and_update());
@@ -59,8 +56,8 @@ pub(super) async fn serve(cache: Arc<Cache>) -> Infallible {
 }
 
 /// Closes the feed leader's idle sessions during each pause, so that none blocks `DROP DATABASE`.
-pub(super) async fn close_sessions(handler: Arc<EventHandler>) -> Infallible {
-    let Some(origin) = &handler.driver.cache.origin else { return std::future::pending().await };
+pub(super) async fn close_sessions(handler: Arc<EventHandler>) -> ! {
+    let Some(origin) = &handler.driver.cache.origin else { std::future::pending().await };
     loop {
         origin.await_pause().await;
         handler.close_idle_connections();

@@ -8,7 +8,6 @@
 //!    server before it, and refuses new ones for a while.
 //! 3. While its logins reach any other primary, its entries get the short lifetime.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use forebay_cluster::state::StateChange;
@@ -30,9 +29,9 @@ pub(super) fn change(cache: &Cache) -> Option<ServerChange> {
 }
 
 /// Invalidates all groups whenever this node's sessions get other settings, such as a new time zone.
-/// Each node does so after it has closed its own connections. Never returns.
-pub async fn watch_settings(cache: Arc<Cache>) -> Infallible {
-    let Some(origin) = &cache.origin else { return std::future::pending().await };
+/// Each node does so after it has closed its own connections.
+pub async fn watch_settings(cache: Arc<Cache>) -> ! {
+    let Some(origin) = &cache.origin else { std::future::pending().await };
     let mut changes = origin.watch_settings();
     while select_all(changes.iter_mut().map(|it| Box::pin(it.changed()))).await.0.is_ok() {
         let followed = origin.groups();

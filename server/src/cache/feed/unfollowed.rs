@@ -14,7 +14,6 @@
 //! tables.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -59,9 +58,9 @@ struct Observed {
 }
 
 /// Decides which groups are unfollowed, as long as this node is the feed leader.
-pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
+pub(super) async fn supervise(handler: &EventHandler) -> ! {
     let cache = &handler.driver.cache;
-    let Some(origin) = &cache.origin else { return std::future::pending().await };
+    let Some(origin) = &cache.origin else { std::future::pending().await };
     let mut announced = Unfollowed::default();
     announced.groups.extend(origin.groups().unfollowed().map(str::to_owned));
     let mut observed: BTreeMap<&'static str, Observed> = BTreeMap::new();

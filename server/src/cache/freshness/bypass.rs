@@ -14,7 +14,6 @@
 //!    started.
 //! 5. If a member is silent, the commit outlasts the last barrier of every port.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -101,7 +100,7 @@ pub async fn commit(cache: &Cache) -> Result<u64, SyncError> {
 }
 
 /// Ends each bypass when the feed has caught up.
-pub(in crate::cache) async fn end_when_caught_up(cache: Arc<Cache>) -> Infallible {
+pub(in crate::cache) async fn end_when_caught_up(cache: Arc<Cache>) -> ! {
     let bypass = &cache.freshness.bypass;
     loop {
         while !bypass.is_on() {
@@ -130,7 +129,7 @@ pub(in crate::cache) async fn end_when_caught_up(cache: Arc<Cache>) -> Infallibl
     }
 }
 
-async fn while_stalled(cache: &Cache) -> Infallible {
+async fn while_stalled(cache: &Cache) -> ! {
     loop {
         tokio::time::sleep(BARRIER_WAIT).await;
         cache.freshness.bypass.is_stalled.store(true, Relaxed);

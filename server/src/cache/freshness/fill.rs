@@ -81,7 +81,7 @@ impl LoadOutcome {
 /// The keys whose loaded values are used once, by one run.
 #[derive(Default)]
 pub(crate) struct UsedOnce<'k> {
-    keys: SmallVec<[Key<'k>; 1]>,
+    keys: SmallVec<Key<'k>, 1>,
 }
 
 /// The rules for a value that is stored at `now`, or for a missing row if `exists` is false. `took`
@@ -241,11 +241,11 @@ pub(crate) fn unsettled(load_results: &[LoadResult]) -> CommandError {
 
 /// The keys of a request, sorted by name. A request can have 100,000 keys and as many load results,
 /// so not every key can be compared with every result.
-struct KeysByName<'s, 'k>(SmallVec<[&'s Key<'k>; 1]>);
+struct KeysByName<'s, 'k>(SmallVec<&'s Key<'k>, 1>);
 
 impl<'s, 'k> KeysByName<'s, 'k> {
     fn new(keys: &'s [Key<'k>]) -> KeysByName<'s, 'k> {
-        let mut sorted: SmallVec<[&Key<'_>; 1]> = keys.iter().collect();
+        let mut sorted: SmallVec<&Key<'_>, 1> = keys.iter().collect();
         sorted.sort_unstable_by(|one, other| one.bytes().cmp(other.bytes()));
         KeysByName(sorted)
     }

@@ -23,7 +23,6 @@
 
 pub(super) mod index;
 
-use std::convert::Infallible;
 use std::hash::BuildHasher;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::atomic::Ordering::Relaxed;
@@ -162,12 +161,12 @@ pub(crate) fn read(elements: Vec<Bytes>) -> Option<(Listed, Vec<u16>)> {
 }
 
 /// Takes the keys out of the index that have left the store. Never returns.
-pub fn keep_purging(cache: &Cache) -> impl Future<Output = Infallible> {
+pub fn keep_purging(cache: &Cache) -> impl Future<Output = !> {
     // A failed attempt may have used up its notification.
     forebay_tasks::keep_with("parts", || purge(cache), || cache.freshness.parts.has_grown.notify_one())
 }
 
-async fn purge(cache: &Cache) -> Infallible {
+async fn purge(cache: &Cache) -> ! {
     let (parts, mut pauses) = (&cache.freshness.parts, Pauses::new(&cache.core, FIRST_WORKER));
     loop {
         match parts.size() {

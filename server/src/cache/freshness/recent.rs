@@ -55,7 +55,7 @@ pub struct KeyHistory {
     pub loaded: Option<Arc<Snapshot>>,
     /// The transactions that have changed the key, the newest last, and the time since this node
     /// learned of the last one.
-    pub changed: Option<(SmallVec<[Xid; 2]>, Duration)>,
+    pub changed: Option<(SmallVec<Xid, 2>, Duration)>,
     /// True if the key's slot has a floor.
     pub has_floor: bool,
 }
@@ -84,7 +84,7 @@ struct Section {
     /// The highest `xmax` of the snapshots of forgotten loads. The result of a load from a replica
     /// of the database is stored only if the `xmin` of its snapshot is not lower.
     loads: [Xid; SLOTS_PER_SECTION as usize],
-    changed: AgingMap<SmallVec<[Xid; 2]>>,
+    changed: AgingMap<SmallVec<Xid, 2>>,
     /// Transactions by which this node wrote keys ([`OwnWrites`]).
     own: AgingMap<OwnWrites>,
     /// The snapshots of the keys' loads.
@@ -111,7 +111,7 @@ struct Loads {
 struct OwnWrites {
     last: Xid,
     /// The transactions that the feed has not reported yet.
-    awaited: SmallVec<[Xid; 4]>,
+    awaited: SmallVec<Xid, 4>,
 }
 
 /// What a load must satisfy because changes of its slot were forgotten.

@@ -1,7 +1,6 @@
 //! Drops *former* entries. A former definition of their group has loaded them, or a client has
 //! changed them before their group was invalidated, or their feed has [lapsed](super::watermark).
 
-use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -139,12 +138,12 @@ pub(super) fn drop_entry(cache: &Cache, keyspace: &mut Keyspace<'_>, key: &Key<'
 }
 
 /// Searches the slots that need revalidation, whenever there are some. Never returns.
-pub fn keep_revalidating(cache: &Cache) -> impl Future<Output = Infallible> {
+pub fn keep_revalidating(cache: &Cache) -> impl Future<Output = !> {
     // A failed attempt may have used up its notification.
     forebay_tasks::keep_with("revalidation", || revalidate_slots(cache), || cache.groups.has_marks.notify_one())
 }
 
-async fn revalidate_slots(cache: &Cache) -> Infallible {
+async fn revalidate_slots(cache: &Cache) -> ! {
     let mut pauses = Pauses::new(&cache.core, FIRST_WORKER);
     loop {
         cache.groups.has_marks.notified().await;

@@ -21,7 +21,6 @@
 
 pub(super) mod marks;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
@@ -102,8 +101,8 @@ pub fn answer(cache: &Cache) -> Vec<u8> {
 }
 
 /// Keeps the watermarks up to date, and enforces the limit.
-pub async fn watch(cache: Arc<Cache>) -> Infallible {
-    let Some(origin) = &cache.origin else { return std::future::pending().await };
+pub async fn watch(cache: Arc<Cache>) -> ! {
+    let Some(origin) = &cache.origin else { std::future::pending().await };
     let enforcing = || async {
         select_feeds(&cache, origin);
         enforce(&cache);
@@ -117,7 +116,7 @@ pub async fn watch(cache: Arc<Cache>) -> Infallible {
     .0
 }
 
-async fn watch_clock(cache: &Cache, origin: &Origin) -> Infallible {
+async fn watch_clock(cache: &Cache, origin: &Origin) -> ! {
     let (mut ticks, own) = (beat::every(CHECK_INTERVAL), ClockSteps::default());
     let steps = cache.core.member().map_or(&own, |member| &member.replication.clock_steps);
     loop {
@@ -129,7 +128,7 @@ async fn watch_clock(cache: &Cache, origin: &Origin) -> Infallible {
     }
 }
 
-async fn repeat<F: Future>(step: impl Fn() -> F) -> Infallible {
+async fn repeat<F: Future>(step: impl Fn() -> F) -> ! {
     let mut ticks = beat::every(CHECK_INTERVAL);
     loop {
         ticks.tick().await;
@@ -159,7 +158,7 @@ async fn ask_leader(cache: &Cache) -> Option<()> {
 }
 
 /// Finds out whether `stale_if_error` applies.
-async fn probe_primary(cache: &Cache, origin: &Origin) -> Infallible {
+async fn probe_primary(cache: &Cache, origin: &Origin) -> ! {
     let (watermarks, half, mut ticks) = (&cache.freshness.watermarks, limit(origin) / 2, beat::every(CHECK_INTERVAL));
     let is_at_risk = |feed| {
         let is_behind = watermarks.feeds.lock()[feed as usize].is_some_and(|it| it.exposure() >= half);

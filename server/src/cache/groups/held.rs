@@ -65,7 +65,7 @@ async fn is_of_client(driver: &CacheDriver, key: &[u8]) -> Result<bool, String> 
 fn glob(groups: &[&GroupConfig]) -> Vec<u8> {
     let first = groups.first().map_or(&[][..], |group| group.key.prefix());
     let is_common = |(at, byte): &(usize, &u8)| groups.iter().all(|group| group.key.prefix().get(*at) == Some(byte));
-    first.iter().enumerate().take_while(is_common).flat_map(|(_, byte)| [b'\\', *byte]).chain([b'*']).collect()
+    first.iter().enumerate().take_while(is_common).flat_map(|(_, byte)| [b'\\', *byte]).chain(*b"*").collect()
 }
 
 fn read_page(mut page: Bytes) -> Option<(Bytes, Vec<Bytes>)> {

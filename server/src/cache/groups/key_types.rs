@@ -1,6 +1,5 @@
 //! Finds the types of the groups' keys, which tell rows from the application's own keys.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,9 +22,8 @@ pub async fn find_at_start(cache: &Cache) {
     }
 }
 
-/// Never returns.
-pub async fn find(cache: Arc<Cache>) -> Infallible {
-    let Some(origin) = &cache.origin else { return std::future::pending().await };
+pub async fn find(cache: Arc<Cache>) -> ! {
+    let Some(origin) = &cache.origin else { std::future::pending().await };
     let mut pause = FIRST_PAUSE;
     loop {
         let has_all = origin.find_key_types().await;

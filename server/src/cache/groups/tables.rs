@@ -8,7 +8,6 @@
 //! the feed's next barrier covers the group.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -47,12 +46,12 @@ pub(super) fn agreed(state: &ClusterState) -> &str {
 }
 
 /// Announces each change of the tables, as long as this node is the feed leader.
-pub async fn watch(driver: &CacheDriver) -> Infallible {
+pub async fn watch(driver: &CacheDriver) -> ! {
     let cache = &driver.cache;
     let Some(origin) =
         cache.origin.as_ref().filter(|it| cache.groups.tables.is_some() || it.config().exclusions.has_patterns())
     else {
-        return std::future::pending().await;
+        std::future::pending().await
     };
     let (mut watch, mut listed, mut last_diagnostic) =
         (forebay_advisor::TablesWatch::new(&origin.config().url), None, None);
@@ -142,8 +141,8 @@ fn hash(group: &GroupConfig) -> String {
     format!("{:x}", HASH.checksum(group.to_toml().as_bytes()))
 }
 
-/// Lists the tables whenever the feed leader has announced other groups. Never returns.
-pub async fn follow(driver: &CacheDriver) -> Infallible {
+/// Lists the tables whenever the feed leader has announced other groups.
+pub async fn follow(driver: &CacheDriver) -> ! {
     let cache = &driver.cache;
     let (mut announced, mut last_diagnostic) = (cache.groups.announced.subscribe(), None);
     save(cache).await;

@@ -5,8 +5,6 @@
 
 mod preload;
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use futures_util::future::join_all;
 
@@ -17,8 +15,8 @@ pub use preload::{Warmings, load_slowly, preload};
 /// The keys of one request. Their owners load them in one query each.
 const KEYS_OF_REQUEST: usize = 100;
 
-/// Loads the keys that changes have removed, when they are due. Never returns.
-pub async fn refresh(driver: CacheDriver) -> Infallible {
+/// Loads the keys that changes have removed, when they are due.
+pub async fn refresh(driver: CacheDriver) -> ! {
     loop {
         let due = driver.cache.freshness.refreshes.due().await;
         // A key whose load fails is left to its next reader, which gets the error.

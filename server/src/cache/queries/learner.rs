@@ -1,7 +1,6 @@
 //! The feed leader's task that admits and drops queries, in rounds.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -76,10 +75,8 @@ enum Rejection {
 }
 
 /// Runs as long as this node is the feed leader.
-pub(in crate::cache) async fn learn(cache: Arc<Cache>) -> Infallible {
-    let Some(origin) = cache.origin.as_ref().filter(|_| cache.learns_queries()) else {
-        return forget_all(&cache).await;
-    };
+pub(in crate::cache) async fn learn(cache: Arc<Cache>) -> ! {
+    let Some(origin) = cache.origin.as_ref().filter(|_| cache.learns_queries()) else { forget_all(&cache).await };
     *cache.queries.registry.lock() = Some(QueryRegistry::default());
     let now = Instant::now();
     let last_round = Round { began: now, took: Duration::ZERO, surveys_before: Duration::ZERO, next: Some(now) };
@@ -268,8 +265,8 @@ fn problem_of(status: &FeedStatus) -> Option<&str> {
 }
 
 /// A feed leader without `--queries` follows no learned query, so it removes them all.
-async fn forget_all(cache: &Cache) -> Infallible {
-    let Some(member) = cache.core.member() else { return std::future::pending().await };
+async fn forget_all(cache: &Cache) -> ! {
+    let Some(member) = cache.core.member() else { std::future::pending().await };
     let mut states = member.membership.state();
     loop {
         let texts = Vec::from_iter(agreed::texts(&states.borrow_and_update()).take(QUERIES_OF_ROUND));

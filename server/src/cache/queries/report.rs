@@ -1,7 +1,6 @@
 //! The messages to the feed leader: each node's reports, and the question for the list of queries.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -40,10 +39,8 @@ enum Question {
 }
 
 /// Sends this node's reports. A lost one only delays a decision.
-pub(in crate::cache) async fn send(cache: Arc<Cache>) -> Infallible {
-    let Some(origin) = cache.origin.as_ref().filter(|_| cache.learns_queries()) else {
-        return std::future::pending().await;
-    };
+pub(in crate::cache) async fn send(cache: Arc<Cache>) -> ! {
+    let Some(origin) = cache.origin.as_ref().filter(|_| cache.learns_queries()) else { std::future::pending().await };
     let (mut ticks, mut reported, mut number) = (beat::every(REPORT_INTERVAL), HashMap::new(), 0_u64);
     loop {
         cache.queries.pause(&mut ticks).await;

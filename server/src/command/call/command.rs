@@ -40,10 +40,10 @@ impl Command {
     /// The keys that the command declares in `args`. There are none if their number is invalid:
     /// the handler then returns the error.
     #[inline]
-    pub fn keys<'a>(&self, store: &Store, db: u16, args: Args<'a>) -> SmallVec<[Key<'a>; 1]> {
+    pub fn keys<'a>(&self, store: &Store, db: u16, args: Args<'a>) -> SmallVec<Key<'a>, 1> {
         let key_at = |at: u32| args.get(at as usize).map(|name| store.key(db, forebay_cluster::slot_of(name), name));
         match key_at(1).filter(|_| self.has_one_key) {
-            Some(key) => SmallVec::from_buf([key]),
+            Some(key) => SmallVec::from([key]),
             None => self.spec.key_positions(args).unwrap_or_default().into_iter().filter_map(key_at).collect(),
         }
     }

@@ -71,7 +71,7 @@ impl KeyedRequest<'_> {
             return self.run(node, session, keyspace, reply);
         }
         let is_missing = |key: &&Key<'_>| classes.contains(of_missing) && keyspace.peek(key).is_none();
-        let missing: SmallVec<[_; 2]> = self.keys.iter().filter(is_missing).collect();
+        let missing: SmallVec<_, 2> = self.keys.iter().filter(is_missing).collect();
         let (first, changes) = (session.run.events.get_or_insert_default().of_keys.len(), keyspace.changes());
         self.run(node, session, keyspace, reply)?;
         let events = &mut session.run.events.get_or_insert_default().of_keys;

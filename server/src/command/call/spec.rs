@@ -172,7 +172,7 @@ fn no_arguments(_: Args<'_>) -> Positions {
 
 /// Indexes of arguments, such as the keys of a command, or its secrets. Up to 16 of them need no
 /// allocation.
-pub type Positions = SmallVec<[u32; 16]>;
+pub type Positions = SmallVec<u32, 16>;
 
 impl Spec {
     pub fn for_origin(&self) -> WriteSpec {

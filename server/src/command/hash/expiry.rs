@@ -266,7 +266,7 @@ fn change_fields(
     change: FieldChange,
     mut answer: impl FnMut(&mut Reply, Option<Field<'_>>) -> bool,
 ) -> Result<(), CommandError> {
-    let (key, mut changed) = (call.keys[0], SmallVec::<[_; 8]>::new());
+    let (key, mut changed) = (call.keys[0], SmallVec::<_, 8>::new());
     let found = keyspace.update_hash(&key, false, |hash| {
         for name in fields.names() {
             let before = hash.as_ref();

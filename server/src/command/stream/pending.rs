@@ -13,7 +13,7 @@ use crate::command::call::Call;
 pub(super) fn xack(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let removed = keyspace.update_stream(&call.keys[0], false, |stream| {
         let Some(group) = stream.groups.get(call.arg(2)) else { return Ok(0) };
-        let ids: SmallVec<[_; 4]> = call.args.iter().skip(3).map(id::parse).collect::<Result<_, _>>()?;
+        let ids: SmallVec<_, 4> = call.args.iter().skip(3).map(id::parse).collect::<Result<_, _>>()?;
         if !ids.iter().any(|id| group.pending().contains_key(id)) {
             return Ok(0);
         }

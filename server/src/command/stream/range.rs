@@ -45,7 +45,7 @@ fn range(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, is_reverse: bool) -> 
 }
 
 pub(super) fn write_entries<'s>(reply: &mut Reply, entries: impl Iterator<Item = StreamEntry<'s>>) {
-    let mut found = SmallVec::<[_; 10]>::new();
+    let mut found = SmallVec::<_, 10>::new();
     found.extend(entries);
     reply.array(found.len());
     for entry in &found {

@@ -110,7 +110,7 @@ impl<'a> StreamRead<'a> {
         is_first: bool,
     ) -> Result<bool, CommandError> {
         // All keys are checked before the first one changes.
-        let mut starts = SmallVec::<[_; 2]>::new();
+        let mut starts = SmallVec::<_, 2>::new();
         for (key, id) in call.keys.iter().zip(self.ids.iter()) {
             let stream = match keyspace.read_stream(key) {
                 Err(_) if !is_first && self.reader.is_none() => None,

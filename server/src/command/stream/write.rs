@@ -25,7 +25,7 @@ pub(super) fn xadd(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(
     }
     let wanted = NewId::parse(call.args.get(parser.at()).unwrap_or(b"*"))?;
     let trim = options.finish(call)?;
-    let fields: SmallVec<[&[u8]; 8]> = call.args.iter().skip(parser.at() + 1).collect();
+    let fields: SmallVec<&[u8], 8> = call.args.iter().skip(parser.at() + 1).collect();
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
         return Err(CommandError::Arity(call.command.full_name));
     }

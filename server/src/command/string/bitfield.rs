@@ -81,7 +81,7 @@ enum Action {
     Add { increment: i64, overflow: Overflow },
 }
 
-type Operations = SmallVec<[Operation; 4]>;
+type Operations = SmallVec<Operation, 4>;
 
 /// Parses the operations in their order.
 struct Parser<'c> {

@@ -45,22 +45,17 @@ fn up_to_bit(bit: usize) -> u8 {
 const WORD: usize = size_of::<u64>();
 
 fn count_all(bytes: &[u8]) -> u64 {
-    let words = bytes.chunks_exact(WORD);
-    let rest: u32 = words.remainder().iter().map(|byte| byte.count_ones()).sum();
-    let whole: u64 = words.map(|word| u64::from(word_of(word).count_ones())).sum();
+    let (words, rest) = bytes.as_chunks::<WORD>();
+    let rest: u32 = rest.iter().map(|byte| byte.count_ones()).sum();
+    let whole: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
     whole + u64::from(rest)
 }
 
 /// The position of the first byte that differs from `skipped`.
 fn first_other(bytes: &[u8], skipped: u8) -> Option<usize> {
-    let skipped_word = u64::from_ne_bytes([skipped; WORD]);
-    let words = bytes.chunks_exact(WORD).take_while(|word| word_of(word) == skipped_word).count();
+    let words = bytes.as_chunks::<WORD>().0.iter().take_while(|word| **word == [skipped; WORD]).count();
     let searched = words * WORD;
     bytes[searched..].iter().position(|byte| *byte != skipped).map(|at| searched + at)
-}
-
-fn word_of(chunk: &[u8]) -> u64 {
-    u64::from_ne_bytes(chunk.try_into().expect("chunks are of a word's size"))
 }
 
 #[cfg(test)]

@@ -101,7 +101,7 @@ fn commands(mut args: Args<'_>) -> impl Iterator<Item = Args<'_>> {
 /// each command. It is null if a watched key has changed.
 fn exec(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let after_keys = after_keys(call)?;
-    for watched in call.args.get(after_keys + 1).ok_or(CommandError::Syntax)?.chunks_exact(WATCHED) {
+    for watched in call.args.get(after_keys + 1).ok_or(CommandError::Syntax)?.as_chunks::<WATCHED>().0 {
         let number = |at: usize| u64::from_le_bytes(watched[at..at + 8].try_into().expect("eight bytes"));
         let key = call.keys.get(number(0) as usize).ok_or(CommandError::Syntax)?;
         if version_of(call, keyspace, key) != number(8) && call.node.guards.has(Guard::Watch) {

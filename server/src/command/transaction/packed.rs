@@ -27,7 +27,7 @@ pub(crate) struct QueuedCommand<'t> {
 }
 
 /// The commands of a transaction.
-pub(crate) type QueuedCommands<'t> = SmallVec<[QueuedCommand<'t>; FEW]>;
+pub(crate) type QueuedCommands<'t> = SmallVec<QueuedCommand<'t>, FEW>;
 
 impl<'t> QueuedCommand<'t> {
     /// The commands in the result of `Transaction::arguments`.
@@ -73,9 +73,9 @@ impl<'t> QueuedCommand<'t> {
 /// A transaction as one request, which runs on the owner of its keys.
 pub(crate) struct PackedTransaction<'t> {
     commands: &'t [QueuedCommand<'t>],
-    keys: SmallVec<[&'t [u8]; FEW]>,
+    keys: SmallVec<&'t [u8], FEW>,
     /// For each key: `w` if a command may change it, and otherwise `r`.
-    uses: SmallVec<[u8; FEW]>,
+    uses: SmallVec<u8, FEW>,
     /// The indexes of the keys after the first [`FEW`].
     places: Option<HashMap<&'t [u8], usize>>,
     versions: Vec<u8>,

@@ -1,7 +1,6 @@
 //! Ends the wait for members that stay down with the last copy of slots, and reports losses.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,9 +20,8 @@ struct Away {
 }
 
 /// Checks each new state. Every member measures the wait, so that it goes on under a new leader.
-/// Never returns.
-pub async fn watch(core: Arc<Core>) -> Infallible {
-    let Some(here) = core.member() else { return std::future::pending().await };
+pub async fn watch(core: Arc<Core>) -> ! {
+    let Some(here) = core.member() else { std::future::pending().await };
     let (mut changes, mut away, mut reported) = (core.changes.subscribe(), HashMap::new(), None);
     loop {
         let state = here.state();

@@ -1,7 +1,6 @@
 //! Connects replication to the cluster: opens the streams to other nodes, and proposes complete
 //! replicas as in sync.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,7 +48,7 @@ impl From<peer::PeerStream> for EffectStream {
 
 /// Runs for ever. Proposes each replica that has become complete, so that the cluster counts it as
 /// in sync.
-pub async fn propose_complete_replicas(replication: Arc<Replication>, membership: Arc<Membership>) -> Infallible {
+pub async fn propose_complete_replicas(replication: Arc<Replication>, membership: Arc<Membership>) -> ! {
     let mut states = membership.state();
     loop {
         loop {

@@ -1,7 +1,6 @@
 //! Watches the cluster for conditions that operators must know of: slots that are not in place,
 //! too few or too many members, and settings that differ.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -39,9 +38,9 @@ impl<T: PartialEq> Unchanged<T> {
     }
 }
 
-/// Checks each new state of the cluster. Never returns.
-pub async fn watch(core: Arc<Core>) -> Infallible {
-    let Some(member) = core.member() else { return std::future::pending().await };
+/// Checks each new state of the cluster.
+pub async fn watch(core: Arc<Core>) -> ! {
+    let Some(member) = core.member() else { std::future::pending().await };
     let mut changes = core.changes.subscribe();
     let mut progress = Unchanged { value: (0, 0), since: Instant::now() };
     let (mut risks, mut logged) = (Unchanged { value: Vec::new(), since: Instant::now() }, Vec::new());

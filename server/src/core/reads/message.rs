@@ -44,7 +44,12 @@ impl ReadReport {
 
     /// The slots with their counts.
     pub(super) fn slots(&self) -> impl Iterator<Item = (u16, u8)> {
-        let counts = self.slots.chunks_exact(COUNT_BYTES).map(|mut count| (count.get_u16_le(), count.get_u8()));
+        let counts = self
+            .slots
+            .as_chunks::<COUNT_BYTES>()
+            .0
+            .iter()
+            .map(|&[low, high, count]| (u16::from_le_bytes([low, high]), count));
         counts.filter(|(slot, _)| *slot < SLOT_COUNT)
     }
 
@@ -73,7 +78,7 @@ impl ReadReport {
 
 /// The answer to a report: the slots whose reads the node answers itself.
 pub(super) fn write_offer(slots: &SlotSet) -> Vec<u8> {
-    postcard::to_allocvec(slots).unwrap_or_default()
+    postcard::to_vec(slots).unwrap_or_default()
 }
 
 /// `None` if the answer does not have the format of this version.

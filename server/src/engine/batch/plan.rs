@@ -51,7 +51,7 @@ struct Plan<'p, 's, 'b> {
     batch: &'p Batch<'s, 'b>,
     protocol: Protocol,
     ahead: Box<Ahead>,
-    bundles: SmallVec<[(Target<'p>, PackedRequests); 4]>,
+    bundles: SmallVec<(Target<'p>, PackedRequests), 4>,
     /// `None` if no replica answers the session's reads.
     lanes: Option<Lanes<'p>>,
     /// With the placement `together`: the owner of the requests so far.

@@ -140,7 +140,7 @@ impl Flights {
         keys: &[Key<'_>],
         load_results: &[LoadResult],
         now: UnixMillis,
-    ) -> Result<SmallVec<[Joined; 1]>, CommandError> {
+    ) -> Result<SmallVec<Joined, 1>, CommandError> {
         if let Some(error) = fill::failure(keys, load_results) {
             return Err(CommandError::Origin(error.reply()));
         }
@@ -172,7 +172,7 @@ impl Flights {
     }
 
     /// Waits for flights to end, for at most the time that a load and its replicas may take.
-    pub(in crate::engine) async fn wait_for(&self, flights: SmallVec<[Joined; 1]>) -> SmallVec<[LoadResult; 1]> {
+    pub(in crate::engine) async fn wait_for(&self, flights: SmallVec<Joined, 1>) -> SmallVec<LoadResult, 1> {
         let loads = &self.inner.node.telemetry.loads;
         loads.waiting.fetch_add(1, Relaxed);
         let _waiting = Waiting(loads);
@@ -209,7 +209,7 @@ impl Flights {
 /// pipeline share queries.
 pub(in crate::engine) struct FlightBatch<'f> {
     flights: &'f Flights,
-    ready: SmallVec<[ReadyFlight; 1]>,
+    ready: SmallVec<ReadyFlight, 1>,
 }
 
 /// A flight that has not queried the origin yet.

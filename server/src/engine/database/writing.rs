@@ -36,7 +36,7 @@ enum Prepared {
     /// The origin needs no write, and the reply is complete.
     Nothing,
     /// The command or its reply depends on the key's value, which must be loaded first.
-    Load(SmallVec<[Joined; 1]>),
+    Load(SmallVec<Joined, 1>),
     /// The key is not owned here, or no longer written to the origin.
     Elsewhere(Step),
     Write {
@@ -149,7 +149,7 @@ impl Engine {
             turn.ok_or(CommandError::text("ORIGINDOWN earlier writes are not finished yet; nothing was changed"))?;
         let request = Request { command, args, keys: Ok(&keys), topology: &topology, turn: Default::default() };
         let mark = reply.mark();
-        let mut load_results = SmallVec::<[LoadResult; 1]>::new();
+        let mut load_results = SmallVec::<LoadResult, 1>::new();
         for _ in 0..MAX_RUNS {
             session.now = self.node.clock.unix_millis();
             reply.rewind(mark);

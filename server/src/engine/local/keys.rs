@@ -12,7 +12,7 @@ use crate::command::session::Session;
 use crate::engine::{Engine, Request};
 
 /// The keys of one request; most have one.
-pub(in crate::engine) type Keys<'a> = SmallVec<[Key<'a>; 8]>;
+pub(in crate::engine) type Keys<'a> = SmallVec<Key<'a>, 8>;
 
 impl Engine {
     /// True if a miss of this command is loaded from the origin.

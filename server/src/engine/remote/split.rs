@@ -118,7 +118,7 @@ impl KeyArgs {
     }
 
     /// The request for this key alone. `before` is the number of arguments before the first key.
-    pub(in crate::engine) fn request<'a>(&self, args: Args<'a>, before: usize) -> SmallVec<[&'a [u8]; 4]> {
+    pub(in crate::engine) fn request<'a>(&self, args: Args<'a>, before: usize) -> SmallVec<&'a [u8], 4> {
         (0..before).chain(self.first..self.first + self.count).filter_map(|at| args.get(at)).collect()
     }
 }
@@ -151,7 +151,7 @@ fn parts(topology: &Topology, units: &[KeyArgs], keys: &[usize]) -> Vec<OwnerPar
 
 impl OwnerPart {
     /// The request for this part alone.
-    fn arguments<'a>(&self, args: Args<'a>, units: &[KeyArgs]) -> SmallVec<[&'a [u8]; 16]> {
+    fn arguments<'a>(&self, args: Args<'a>, units: &[KeyArgs]) -> SmallVec<&'a [u8], 16> {
         let of_keys = self.keys.iter().flat_map(|&key| units[key].first..units[key].first + units[key].count);
         // The arguments before the first key and after the last one are part of every request.
         let before = 0..units.first().map_or(1, |unit| unit.first);

@@ -250,7 +250,7 @@ fn may_be_json(value: &[u8]) -> bool {
 /// True if the reply of FOREBAY.EXPLAIN names a group with `as = "json"`.
 fn is_of_a_json_group(explanation: &ParsedReply) -> bool {
     let ParsedReply::Array(facts) = explanation else { return false };
-    facts.chunks_exact(2).any(|fact| fact[0] == "as" && fact[1] == "json")
+    facts.as_chunks::<2>().0.iter().any(|fact| fact[0] == "as" && fact[1] == "json")
 }
 
 fn no_key() -> Response {

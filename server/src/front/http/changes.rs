@@ -2,7 +2,6 @@
 //!
 //! The response begins with a `reload` event. So a browser that reconnects misses nothing.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -63,7 +62,7 @@ pub(super) async fn get(
     }
     let events = stream::iter([event("reload", &group)]).chain(stream::unfold(subscriber, Subscriber::next_events));
     let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-    (headers, Body::from_stream(events.map(Ok::<_, Infallible>))).into_response()
+    (headers, Body::from_stream(events.map(Ok::<_, !>))).into_response()
 }
 
 /// The reason why no events would arrive. A frontend does not know the groups.

@@ -69,7 +69,7 @@ fn array(length: i64, bytes: &mut Bytes) -> Option<ParsedReply> {
 
 impl Serialize for Fields<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let pairs = self.0.chunks_exact(2).map(|pair| (JsonText::of(&pair[0]), JsonText::of(&pair[1])));
+        let pairs = self.0.as_chunks::<2>().0.iter().map(|pair| (JsonText::of(&pair[0]), JsonText::of(&pair[1])));
         if self.0.iter().step_by(2).all(|name| std::str::from_utf8(name).is_ok()) {
             serializer.collect_map(pairs)
         } else {

@@ -5,7 +5,6 @@
 mod moving;
 mod simulated;
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -162,7 +161,7 @@ async fn work(arrivals: mpsc::Receiver<Arrival>, worker: Worker, spawner: Spawne
     let _entered = enter(worker.number, Rc::new(WorkerAccess(spawner.clone())));
     // A task of its own, so that connections are accepted while the background work waits for a
     // script.
-    let (serving, served) = tokio::sync::oneshot::channel::<Infallible>();
+    let (serving, served) = tokio::sync::oneshot::channel::<!>();
     let (accepting, own_spawner) = (Arc::clone(&worker), spawner.clone());
     spawner.spawn_task(Box::pin(async move {
         serve_all(arrivals, &accepting, &own_spawner).await;
@@ -174,12 +173,12 @@ async fn work(arrivals: mpsc::Receiver<Arrival>, worker: Worker, spawner: Spawne
     }
 }
 
-/// Runs the worker's share of the background work. Never returns.
-async fn run_background_work(worker: &Worker) -> Infallible {
+/// Runs the worker's share of the background work.
+async fn run_background_work(worker: &Worker) -> ! {
     let (node, number) = (worker.engine.node(), worker.number);
     let expiring = keep("expiry", || expire(&node.upkeep, number));
     if number != FIRST_WORKER {
-        return expiring.await;
+        expiring.await
     }
     tokio::select! {
         never = expiring => never,

@@ -2,7 +2,6 @@
 //! snapshots of members that stay away. [`crate::keyspace::snapshot`] has the invariants.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,8 +23,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const WARNING_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Reports the positions of this node's data of the slots that wait for it, and keeps its snapshot's
-/// mark right. Never returns.
-pub async fn offer(snapshots: Arc<Snapshots>, host: Arc<dyn Host>, membership: Arc<Membership>) -> Infallible {
+/// mark right.
+pub async fn offer(snapshots: Arc<Snapshots>, host: Arc<dyn Host>, membership: Arc<Membership>) -> ! {
     let (mut changes, numbers) = (snapshots.core.changes.subscribe(), membership.number());
     loop {
         // This epoch has been applied, so the node's roles are those of the state.
@@ -81,8 +80,8 @@ async fn mark(snapshots: &Snapshots, membership: &Membership, state: &ClusterSta
     !is_needless || membership.propose(StateChange::mark_snapshot(id, SnapshotMark::None)).await.is_ok()
 }
 
-/// Gives up the snapshot of each member that is away for `--restore-wait`. Never returns.
-pub async fn give_up(snapshots: Arc<Snapshots>, membership: Arc<Membership>) -> Infallible {
+/// Gives up the snapshot of each member that is away for `--restore-wait`.
+pub async fn give_up(snapshots: Arc<Snapshots>, membership: Arc<Membership>) -> ! {
     let (mut states, mut warned_at) = (membership.state(), None::<Instant>);
     let mut away_since = HashMap::new();
     loop {

@@ -1,6 +1,5 @@
 //! Decides when a node saves: at its interval, on request, and at its shutdown.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -50,8 +49,8 @@ pub fn start(snapshots: &Arc<Snapshots>, tasks: &mut Tasks) {
     });
 }
 
-/// Saves whenever the log is too long or lacks changes. Never returns.
-async fn keep_compacting((snapshots, log): (Arc<Snapshots>, Arc<AppendOnlyLog>)) -> Infallible {
+/// Saves whenever the log is too long or lacks changes.
+async fn keep_compacting((snapshots, log): (Arc<Snapshots>, Arc<AppendOnlyLog>)) -> ! {
     loop {
         log.rewrite_due().await;
         if !snapshots.can_save() {
@@ -69,8 +68,8 @@ async fn keep_compacting((snapshots, log): (Arc<Snapshots>, Arc<AppendOnlyLog>))
     }
 }
 
-/// Saves at each interval and on request. Never returns.
-async fn keep_saving(snapshots: Arc<Snapshots>) -> Infallible {
+/// Saves at each interval and on request.
+async fn keep_saving(snapshots: Arc<Snapshots>) -> ! {
     let (mut requests, mut intervals) = (snapshots.requests.subscribe(), snapshots.interval.subscribe());
     loop {
         let (served, has_failed) = {
@@ -121,8 +120,8 @@ async fn keep_saving(snapshots: Arc<Snapshots>) -> Infallible {
 }
 
 /// If this process saves nothing, sets the file aside as soon as the cluster has its keys.
-/// Otherwise they would return at each later start, however old they are. Never returns.
-async fn retire_former_file(snapshots: &Arc<Snapshots>) -> Infallible {
+/// Otherwise they would return at each later start, however old they are.
+async fn retire_former_file(snapshots: &Arc<Snapshots>) -> ! {
     let has_saved = || snapshots.requests() > 0 || snapshots.status.borrow().saves > 0;
     while !snapshots.outlast_the_process() && snapshots.interval().is_none() && !has_saved() && snapshots.has_file() {
         if let Some(_alone) = snapshots.in_use.try_lock().filter(|_| has_all_data(snapshots)) {

@@ -1,6 +1,5 @@
 //! Watches the room on the data directory's disk, so that operators learn of a shortage in time.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +14,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const LEAST_FREE: u64 = 16 << 20;
 
 /// Never returns. No scrape asks the disk itself, because a network file system can hang.
-pub(super) async fn watch(snapshots: Arc<Snapshots>) -> Infallible {
-    let Some(path) = snapshots.path.clone() else { return std::future::pending().await };
+pub(super) async fn watch(snapshots: Arc<Snapshots>) -> ! {
+    let Some(path) = snapshots.path.clone() else { std::future::pending().await };
     let mut was_short = false;
     loop {
         let path = path.clone();

@@ -1,6 +1,5 @@
 //! Loads the keys whose names a snapshot had, so that a restart is warm.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +17,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The start of a feed invalidates its groups, so the loads wait for it, but no longer than this.
 const FEED_WAIT: Duration = Duration::from_secs(10);
 
-/// Loads the names of each snapshot that this node has read. Never returns.
-pub async fn load_restored((snapshots, driver): (Arc<Snapshots>, CacheDriver)) -> Infallible {
+/// Loads the names of each snapshot that this node has read.
+pub async fn load_restored((snapshots, driver): (Arc<Snapshots>, CacheDriver)) -> ! {
     let mut checks = crate::base::beat::every(CHECK_INTERVAL);
     loop {
         checks.tick().await;

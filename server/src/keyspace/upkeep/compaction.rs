@@ -6,7 +6,6 @@
 //! the same compaction. A page can have blocks from all shards of this node's store, and to empty
 //! the page, one compaction must know all of its blocks.
 
-use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
 use std::time::Duration;
@@ -107,8 +106,8 @@ pub fn goal(upkeep: &Upkeep, resident: &Resident, room: Option<u64>) -> u64 {
     if resident.holes > tolerated { resident.holes - tolerated / 2 } else { 0 }
 }
 
-/// Runs a compaction whenever one is needed. Never returns.
-pub async fn compact(upkeep: &Upkeep) -> Infallible {
+/// Runs a compaction whenever one is needed.
+pub async fn compact(upkeep: &Upkeep) -> ! {
     let mut pauses = Pauses::new(&upkeep.core, FIRST_WORKER);
     loop {
         upkeep.compactions.needed.notified().await;

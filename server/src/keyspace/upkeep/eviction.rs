@@ -12,7 +12,6 @@
 
 mod shares;
 
-use std::convert::Infallible;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -51,7 +50,7 @@ pub struct Evictions {
 pub(crate) struct Shares {
     counted_at: UnixMillis,
     /// The peers that should evict.
-    pub(crate) peers: SmallVec<[NodeNumber; 4]>,
+    pub(crate) peers: SmallVec<NodeNumber, 4>,
     /// True if this node should evict its own entries.
     is_own_turn: bool,
     /// True if this node owns entries that it may evict.
@@ -75,8 +74,8 @@ pub fn notify_if_short(upkeep: &Upkeep) {
     }
 }
 
-/// Evicts entries whenever memory is short. Never returns.
-pub async fn evict(upkeep: &Upkeep) -> Infallible {
+/// Evicts entries whenever memory is short.
+pub async fn evict(upkeep: &Upkeep) -> ! {
     let mut pauses = Pauses::new(&upkeep.core, FIRST_WORKER);
     loop {
         upkeep.evictions.needed.notified().await;

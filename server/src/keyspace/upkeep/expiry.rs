@@ -1,7 +1,6 @@
 //! Active expiry: each worker removes the expired entries of its share of the store, between
 //! requests.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use forebay_store::{ExpiryShare, Garbage, UnixMillis};
@@ -25,7 +24,7 @@ pub fn notify_if_due(upkeep: &Upkeep, interval: Duration) {
 }
 
 /// Removes the expired entries of a worker's share. Never returns. `worker` is the worker's number.
-pub async fn expire(upkeep: &Upkeep, worker: usize) -> Infallible {
+pub async fn expire(upkeep: &Upkeep, worker: usize) -> ! {
     let mut work = Work {
         upkeep,
         share: ExpiryShare::new(worker, upkeep.core.identity.worker_threads),

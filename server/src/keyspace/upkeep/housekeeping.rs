@@ -3,7 +3,6 @@
 //! to changes of keys that this node's clients track (CLIENT TRACKING) and other nodes own. Another
 //! one fetches messages for subscribers.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::mpsc::{Receiver, TryRecvError};
@@ -59,7 +58,7 @@ async fn check_simulated(upkeep: Arc<Upkeep>) {
 }
 
 /// Runs until the sender of `stopped` is dropped.
-fn check_periodically(upkeep: &Upkeep, stopped: &Receiver<Infallible>) {
+fn check_periodically(upkeep: &Upkeep, stopped: &Receiver<!>) {
     let mut resident = resident::Check::default();
     let mut starvation = super::starvation::Check::default();
     let (mut reading, mut governor) = (history::Reading::of(upkeep), Governor::new(&upkeep.core));

@@ -1,6 +1,5 @@
 //! Tells the other nodes this process' subscriptions, and fetches their messages.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -26,8 +25,8 @@ const _: () = assert!(2 * ANSWER_TIMEOUT.as_secs() < IDLE_TIMEOUT.as_secs(), "a 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Listens to all other nodes, from the first subscription on.
-pub async fn listen(pubsub: Arc<PubSub>) -> Infallible {
-    let Some(cluster) = &pubsub.core.cluster else { return std::future::pending().await };
+pub async fn listen(pubsub: Arc<PubSub>) -> ! {
+    let Some(cluster) = &pubsub.core.cluster else { std::future::pending().await };
     // The channels cannot close, because the node holds their senders.
     let _is_open = pubsub.channels.version.subscribe().wait_for(|version| *version > 0).await.is_ok();
     let (mut states, mut links) = (cluster.state(), FuturesUnordered::new());
@@ -117,7 +116,7 @@ impl Link<'_> {
     }
 
     /// Runs until a request fails.
-    async fn send_updates(&self, token: u64, is_first_token: bool) -> Option<Infallible> {
+    async fn send_updates(&self, token: u64, is_first_token: bool) -> Option<!> {
         let channels = &self.pubsub.channels;
         let mut versions = channels.version.subscribe();
         loop {
@@ -132,7 +131,7 @@ impl Link<'_> {
     }
 
     /// Runs until a request fails.
-    async fn fetch(&self, token: u64, delivered: &mut u64) -> Option<Infallible> {
+    async fn fetch(&self, token: u64, delivered: &mut u64) -> Option<!> {
         loop {
             for message in self.ask(token, PeerQuestion::Fetch(*delivered)).await?.messages {
                 self.pubsub.channels.deliver(&message);

@@ -40,7 +40,7 @@ impl Libraries {
 
     /// The library of a function, and the function's index in it.
     pub fn find(&self, name: &[u8]) -> Option<(&Arc<Library>, usize)> {
-        let name: SmallVec<[u8; 64]> = name.iter().map(u8::to_ascii_lowercase).collect();
+        let name: SmallVec<u8, 64> = name.iter().map(u8::to_ascii_lowercase).collect();
         self.functions.get(&name[..]).map(|(at, index)| (&self.all[*at], *index))
     }
 

@@ -1,7 +1,6 @@
 //! Listens to changes of keys that other nodes own ([`crate::redis::tracking::subscriptions`]).
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -66,12 +65,10 @@ enum OwnerAnswer {
 
 type PendingAnswer = Pin<Box<dyn Future<Output = Answered> + Send>>;
 
-/// Listens to all owners while clients of this node track keys. Never returns.
-pub async fn listen(tracking: Arc<Tracking>) -> Infallible {
+/// Listens to all owners while clients of this node track keys.
+pub async fn listen(tracking: Arc<Tracking>) -> ! {
     let mut checks = crate::base::beat::every(CHECK_INTERVAL);
-    let Some(cluster) = &tracking.core.cluster else {
-        return std::future::pending().await;
-    };
+    let Some(cluster) = &tracking.core.cluster else { std::future::pending().await };
     let mut changes = tracking.core.changes.subscribe();
     let mut listener = Listener {
         tracking: &tracking,

@@ -21,7 +21,7 @@ const BYTES_OF_KEY: usize = 104;
 const BYTES_OF_READER: usize = 16;
 
 /// The readers of one key. Most keys have one.
-pub(crate) type Readers = SmallVec<[ReaderId; 2]>;
+pub(crate) type Readers = SmallVec<ReaderId, 2>;
 
 /// The readers of each key, for a limited number of keys. As in Redis, keys with the same name in
 /// different databases share one entry.
@@ -53,7 +53,7 @@ impl TrackingTable {
             Some(readers) if readers.contains(&reader) => return,
             Some(readers) => readers.push(reader),
             None => {
-                part.insert(key.into(), SmallVec::from_slice(&[reader]));
+                part.insert(key.into(), SmallVec::from([reader]));
                 self.keys.fetch_add(1, Relaxed);
                 self.name_bytes.fetch_add(key.len(), Relaxed);
             }

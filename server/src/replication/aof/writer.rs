@@ -2,7 +2,6 @@
 //! share the next one. That sync also waits a moment for the clients that the last one has released.
 //! Otherwise the clients would form two groups, and each write would wait for two syncs.
 
-use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -34,8 +33,7 @@ const LONGEST_GATHERING: Duration = Duration::from_millis(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl AppendOnlyLog {
-    /// Never returns.
-    pub async fn keep_writing(self: Arc<Self>) -> Infallible {
+    pub async fn keep_writing(self: Arc<Self>) -> ! {
         let (mut written_at, mut warned_at) = (Instant::now(), None::<Instant>);
         loop {
             let syncs = self.work_due(written_at).await;

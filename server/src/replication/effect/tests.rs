@@ -25,7 +25,7 @@ fn record((kind, slot, [a, b, c, d], db, bytes): &Parts) -> Record<'_> {
         4 => effect(Effect::Put { db, key, entry }),
         5 => effect(Effect::Remove { db, key }),
         6 => {
-            let args: SmallVec<[&[u8]; 8]> = bytes.iter().map(|arg| &arg[..]).collect();
+            let args: SmallVec<&[u8], 8> = bytes.iter().map(|arg| &arg[..]).collect();
             effect(Effect::Run { db, now: *a as i64, key_at: b % args.len() as u64, size: *d, args })
         }
         7 => effect(Effect::Flush { db: (a % 2 == 0).then_some(db) }),

@@ -34,7 +34,7 @@ pub(in crate::replication) struct GrantedLeases {
 /// The replicas that have asked to answer the reads of a slot.
 #[derive(Default)]
 pub(in crate::replication) struct SlotReaders {
-    readers: SmallVec<[Reader; 2]>,
+    readers: SmallVec<Reader, 2>,
     /// The revocations that the slot's latest change waits for.
     pending: PendingRevocations,
 }

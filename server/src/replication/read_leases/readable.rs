@@ -216,7 +216,7 @@ impl ReadableSlots {
 
     fn change(&self, slot: u16, stream: u64, change: impl Fn(u64) -> u64) {
         let if_own = |lease| (lease & TAG == tag_of(stream)).then(|| change(lease));
-        let _of_another_stream = self.lease(slot).fetch_update(Release, Relaxed, if_own);
+        let _of_another_stream = self.lease(slot).try_update(Release, Relaxed, if_own);
     }
 
     fn credit(&self, slot: u16) -> u8 {

@@ -20,7 +20,7 @@ use crate::replication::peer::Peer;
 #[derive(Clone, Default)]
 pub struct PendingRevocations {
     /// Each lease has one at most, because a replica reads its stream in order.
-    of_leases: SmallVec<[Revocation; 2]>,
+    of_leases: SmallVec<Revocation, 2>,
 }
 
 #[derive(Clone)]
@@ -195,7 +195,7 @@ impl ReadLease {
     }
 
     /// Notes an acknowledgement, and returns the slots that have waited for it.
-    pub(super) fn acknowledge(&self, through: u64) -> SmallVec<[u16; 32]> {
+    pub(super) fn acknowledge(&self, through: u64) -> SmallVec<u16, 32> {
         self.processed.fetch_max(through, Release);
         self.progress.notify_waiters();
         let mut due = self.due.lock();

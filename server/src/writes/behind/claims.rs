@@ -36,7 +36,6 @@
 //! [`may_flush`]: crate::writes::behind::pending::may_flush
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -104,9 +103,9 @@ impl Members {
 
 /// Offers the journal's records to the owners of their keys, and claims this node's slots. Never
 /// returns.
-pub(crate) async fn claim((writes, requests): (Arc<Writes>, Arc<dyn OwnRequests>)) -> Infallible {
+pub(crate) async fn claim((writes, requests): (Arc<Writes>, Arc<dyn OwnRequests>)) -> ! {
     let writes = &*writes;
-    let Some(member) = writes.core.member() else { return std::future::pending().await };
+    let Some(member) = writes.core.member() else { std::future::pending().await };
     let mut states = member.membership.state();
     let (mut offers, mut members) =
         (Offers { requests, made_at: None, is_waiting: false }, Members::new(member.min_acks));

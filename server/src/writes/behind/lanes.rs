@@ -6,7 +6,6 @@
 //! failing group holds up no other group, and a key with a problem holds up no healthy key.
 
 use std::collections::{HashMap, VecDeque};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -75,7 +74,7 @@ pub fn start(writes: &Arc<Writes>, requests: Arc<dyn OwnRequests>, tasks: &mut T
     });
 }
 
-async fn flush(writes: Arc<Writes>) -> Infallible {
+async fn flush(writes: Arc<Writes>) -> ! {
     let (writes, behind) = (&*writes, &writes.behind);
     let (mut lanes, mut rounds) = (HashMap::<LaneId, Lane>::new(), FuturesUnordered::new());
     let mut is_hurried = false;

@@ -107,7 +107,7 @@ impl Store {
 
     /// `None` if there is no entry in the scope.
     fn pick_shard(&self, scope: EvictionScope, draw: u64) -> Option<PickedShard> {
-        let held: SmallVec<[usize; 64]> = self.cells().iter().map(|cell| cell.evictable(scope)).collect();
+        let held: SmallVec<usize, 64> = self.cells().iter().map(|cell| cell.evictable(scope)).collect();
         let weight = |(cell, held): (&ShardCell, &usize)| if *held == 0 { 0 } else { held + cell.due() * DUE_WEIGHT };
         let shard = pick_by_weight(draw, self.cells().iter().zip(&held).map(weight));
         // `pick_by_weight` may find no shard if other threads change the weights meanwhile. Then

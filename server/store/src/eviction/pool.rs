@@ -8,7 +8,7 @@ pub(super) const POOL: usize = 8;
 
 /// Sorted by score, the lowest last.
 #[derive(Default)]
-pub(super) struct Pool(SmallVec<[Candidate; POOL]>);
+pub(super) struct Pool(SmallVec<Candidate, POOL>);
 
 /// An entry, identified by the hash of its key, and its score when the hand passed it.
 #[derive(Clone, Copy, Debug)]

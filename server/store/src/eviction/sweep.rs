@@ -241,7 +241,7 @@ impl ClockSweep {
             shard.prefetch_slot(newcomer.db, newcomer.slot.into());
         }
         self.hand.prefetch_buckets(shard, &filter, self.buckets_passed);
-        let mut buckets: SmallVec<[_; MAX_IN_A_ROW]> =
+        let mut buckets: SmallVec<_, MAX_IN_A_ROW> =
             due().filter_map(|newcomer| shard.prefetch_bucket(newcomer.db, newcomer.slot, newcomer.trace())).collect();
         self.hand.prefetch_entries(shard, &filter, self.buckets_passed);
         // A quarter of the entries is in an overflow bucket, which needs one more pass.

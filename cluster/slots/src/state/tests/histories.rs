@@ -444,7 +444,7 @@ proptest! {
         for (index, change) in history.log.into_iter().enumerate() {
             twin.apply(change);
             if index % 8 == 0 {
-                twin = postcard::from_bytes(&postcard::to_stdvec(&twin).unwrap()).unwrap();
+                twin = postcard::from_bytes(&postcard::to_vec(&twin).unwrap()).unwrap();
             }
         }
         prop_assert!(twin == history.world.state, "the twin differs");

@@ -34,7 +34,7 @@ fn digest(seed: u64, members: u32, zones: u32) -> u64 {
         let mut settled_again = history.world.state.clone();
         settled_again.settle();
         assert_eq!(settled_again.changed_slots(&history.world.state).count(), 0);
-        digest = xxh3_64_with_seed(&postcard::to_stdvec(&history.world.state).unwrap(), digest);
+        digest = xxh3_64_with_seed(&postcard::to_vec(&history.world.state).unwrap(), digest);
     }
     digest
 }

@@ -9,7 +9,7 @@ use super::*;
 fn an_encoded_state_is_small() {
     for nodes in [3, 12] {
         let world = World::settled(nodes, 3);
-        let size = postcard::to_stdvec(&world.state).unwrap().len();
+        let size = postcard::to_vec(&world.state).unwrap().len();
         let mut orphaned = world;
         orphaned.crash(NodeNumber(1));
         (2..=nodes).for_each(|number| {
@@ -49,7 +49,7 @@ fn times_of_changes_are_printed() {
         }
         time("lose", &mut world, StateChange::Lose { number });
         let start = Instant::now();
-        let bytes = postcard::to_stdvec(&world.state).unwrap();
+        let bytes = postcard::to_vec(&world.state).unwrap();
         took.push(format!("write {} µs", start.elapsed().as_micros()));
         let start = Instant::now();
         assert_eq!(postcard::from_bytes::<ClusterState>(&bytes).unwrap(), world.state);

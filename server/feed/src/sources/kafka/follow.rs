@@ -5,7 +5,6 @@ mod backlog;
 mod pump;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -104,7 +103,7 @@ impl Source for Follower {
         &mut self.context
     }
 
-    async fn follow(&mut self) -> Result<Infallible, End> {
+    async fn follow(&mut self) -> Result<!, End> {
         if !is_wanted(&self.context.groups.borrow(), Feed::Kafka) {
             *self.lag.lock() = Lag::default();
         }

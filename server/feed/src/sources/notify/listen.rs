@@ -1,6 +1,5 @@
 //! Prepares the triggers, reports gaps, and reconnects after errors. The module `pump` reads the changes.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use forebay_origin::internals::SessionError;
@@ -46,7 +45,7 @@ impl Source for Listener {
         &mut self.context
     }
 
-    async fn follow(&mut self) -> Result<Infallible, End> {
+    async fn follow(&mut self) -> Result<!, End> {
         let name = self.context.config.name.clone();
         if self.context.is_paused(Feed::Notify) {
             self.checkpoint = Checkpoint::default();

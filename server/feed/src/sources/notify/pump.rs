@@ -4,7 +4,6 @@
 //! rows by NOTIFY. Postgres delivers notifications in the order of the commits, so for these, the feed
 //! waits for a notification of its own.
 
-use std::convert::Infallible;
 use std::time::Instant;
 
 use forebay_origin::Snapshot;
@@ -99,7 +98,7 @@ impl Listening {
 }
 
 impl Listener {
-    pub(super) async fn pump(&mut self, mut listener: PgListener, mut listening: Listening) -> Result<Infallible, End> {
+    pub(super) async fn pump(&mut self, mut listener: PgListener, mut listening: Listening) -> Result<!, End> {
         let mut merged = 0;
         loop {
             let Some(first) = self.work_until_notified(&mut listener, &mut listening, &mut merged).await? else {

@@ -1,7 +1,6 @@
 //! Polls the change table, and reports its rows. The parent module has the invariant.
 
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 use std::time::{Duration, SystemTime};
@@ -65,7 +64,7 @@ impl Source for Poller {
         &mut self.context
     }
 
-    async fn follow(&mut self) -> Result<Infallible, End> {
+    async fn follow(&mut self) -> Result<!, End> {
         if !is_wanted(&self.context.groups.borrow_and_update(), Feed::Notify) {
             remove_unused(&self.url, &self.context.config.name).await?;
         }

@@ -4,7 +4,6 @@
 //! If the feed may have missed changes, it reports a *gap* to the nodes, because their entries may
 //! be outdated.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -97,7 +96,7 @@ impl Source for Follower {
         &mut self.context
     }
 
-    async fn follow(&mut self) -> Result<Infallible, End> {
+    async fn follow(&mut self) -> Result<!, End> {
         if self.context.is_paused(Feed::Wal) {
             self.forget_slot();
             self.context.health.update(|status| (status.retained_bytes, status.lag_bytes) = (0, 0));

@@ -1,6 +1,5 @@
 //! Reads the slot's stream of changes, and reports confirmed positions to the server.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -104,7 +103,7 @@ impl Stream {
 
 impl Follower {
     /// Reads the stream and sends the changes.
-    pub(super) async fn pump(&mut self, stream: &mut Stream) -> Result<Infallible, End> {
+    pub(super) async fn pump(&mut self, stream: &mut Stream) -> Result<!, End> {
         let mut watching = ticks(self.context.config.check_interval);
         let mut reporting = ticks(REPORT_EVERY.min(self.context.config.timeout / 3));
         let (queue, verifier) = (self.context.queue.clone(), Arc::clone(&self.context.verifier));
@@ -210,7 +209,7 @@ impl Follower {
 
     /// Reads the stream after a check has failed, to learn whether the server shuts down cleanly.
     /// The changes are neither sent nor confirmed, so the next stream repeats them.
-    async fn read_to_end(&mut self, stream: &mut Stream) -> Result<Infallible, End> {
+    async fn read_to_end(&mut self, stream: &mut Stream) -> Result<!, End> {
         stream.is_ending = true;
         // If the server has closed the connection already, its last messages can still be read.
         let _closed = self.report(stream, true).await;

@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use foldhash::HashMap;
 use parking_lot::Mutex;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::load::request::{LoadRequest, Waiter};
 use crate::load::{LoadError, Loaded};
@@ -38,12 +38,12 @@ pub(super) struct Batch {
 pub(super) type Part = Vec<usize>;
 
 /// The callers of one key, in the order of their arrival.
-type Waiters = SmallVec<[Waiter; 1]>;
+type Waiters = SmallVec<Waiter, 1>;
 
 impl OpenBatch {
     pub(super) fn new(first: LoadRequest, max_keys: usize) -> Self {
         let mut batch = OpenBatch { max_keys, ..OpenBatch::default() };
-        batch.push(first.matched, smallvec![first.waiter]);
+        batch.push(first.matched, SmallVec::from([first.waiter]));
         batch
     }
 
@@ -67,7 +67,7 @@ impl OpenBatch {
             Entry::Occupied(index) => self.waiters[*index.get()].push(waiter),
             Entry::Vacant(index) => {
                 index.insert(self.keys.len());
-                self.push(matched, smallvec![waiter]);
+                self.push(matched, SmallVec::from([waiter]));
             }
         }
     }

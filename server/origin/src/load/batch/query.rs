@@ -242,7 +242,7 @@ impl Loader {
 }
 
 impl<'q> Query<'q> {
-    fn keys(&self) -> SmallVec<[&'q MatchedKey; 1]> {
+    fn keys(&self) -> SmallVec<&'q MatchedKey, 1> {
         self.part.iter().map(|index| self.batch.key(*index)).collect()
     }
 }

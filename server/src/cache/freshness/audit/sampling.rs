@@ -1,7 +1,6 @@
 //! Audits a few recently read entries from time to time.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -40,9 +39,9 @@ struct Backoff {
 }
 
 /// A node whose groups have no reads sends no query, so that an idle database stays idle.
-pub async fn sample(cache: Arc<Cache>) -> Infallible {
+pub async fn sample(cache: Arc<Cache>) -> ! {
     let (Some(origin), Some(interval)) = (&cache.origin, cache.core.settings.audit_interval.load()) else {
-        return std::future::pending().await;
+        std::future::pending().await
     };
     let (mut audit, mut reads, mut resting) = (Audit::new(&cache, origin), 0, HashMap::<String, Backoff>::new());
     loop {

@@ -3,7 +3,6 @@
 //! are due.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -65,7 +64,7 @@ struct Round {
 
 /// Takes samples of the changes that this node receives from the database, and checks them. This
 /// runs only on the feed leader, because no other node receives these changes.
-pub async fn measure(cache: Arc<Cache>) -> Infallible {
+pub async fn measure(cache: Arc<Cache>) -> ! {
     let mut waiting: [VecDeque<Sample>; AGES.len()] = Default::default();
     let mut rounds = FuturesUnordered::new();
     let mut log = StaleLog::default();

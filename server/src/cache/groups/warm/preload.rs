@@ -2,7 +2,6 @@
 //! invalidation of the group or a move of slots, or one node all keys for `forebay groups warm`.
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -72,7 +71,7 @@ struct Preloaded {
 /// Loads this node's keys of each group with `preload`, once for each generation and slot. A slot
 /// that arrives later may lack its keys, because its former owner had not loaded them yet. Never
 /// returns.
-pub async fn preload(driver: CacheDriver) -> Infallible {
+pub async fn preload(driver: CacheDriver) -> ! {
     let cache = &driver.cache;
     let mut by_group: HashMap<String, Preloaded> = HashMap::new();
     let mut checks = crate::base::beat::every(CHECK_INTERVAL);

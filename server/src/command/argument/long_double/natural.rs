@@ -7,12 +7,12 @@ use smallvec::SmallVec;
 /// A number with digits of 32 bits. The lowest digit comes first, and the last one is not zero.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct BigUint {
-    digits: SmallVec<[u32; 16]>,
+    digits: SmallVec<u32, 16>,
 }
 
 impl From<u64> for BigUint {
     fn from(number: u64) -> BigUint {
-        let mut natural = BigUint { digits: SmallVec::from_slice(&[number as u32, (number >> 32) as u32]) };
+        let mut natural = BigUint { digits: SmallVec::from([number as u32, (number >> 32) as u32]) };
         natural.trim();
         natural
     }
@@ -51,8 +51,8 @@ impl BigUint {
     /// Multiplies by 2^`by`.
     pub(super) fn shifted_left(&self, by: usize) -> BigUint {
         let (whole, part) = (by / 32, by % 32);
-        let mut digits = SmallVec::from_elem(0, whole);
-        digits.extend_from_slice(&self.digits);
+        let mut digits = SmallVec::from_iter(std::iter::repeat_n(0, whole));
+        digits.extend_from_slice_copy(&self.digits);
         let mut shifted = BigUint { digits };
         shifted.multiply_add(1 << part, 0);
         shifted.trim();

@@ -68,7 +68,7 @@ pub(super) fn output_limits(text: &str) -> Result<String, Refusal> {
     if words.len() % 4 != 0 {
         return Err(Refusal::Because("Wrong number of arguments in buffer limit configuration."));
     }
-    let normalized = words.chunks_exact(4).map(|words| {
+    let normalized = words.as_chunks::<4>().0.iter().map(|words| {
         let name = if words[0].eq_ignore_ascii_case("replica") { "slave" } else { words[0] };
         let class = CLASSES
             .into_iter()
@@ -84,7 +84,7 @@ pub(super) fn output_limits(text: &str) -> Result<String, Refusal> {
 /// The classes and their limits, from a text that [`output_limits`] has returned.
 pub(super) fn output_limits_of(normalized: &str) -> impl Iterator<Item = (usize, Class)> {
     let words: Vec<_> = words(normalized).collect();
-    let classes = words.chunks_exact(4).filter_map(|words| {
+    let classes = words.as_chunks::<4>().0.iter().filter_map(|words| {
         let class = CLASSES.iter().position(|class| *class == words[0])?;
         Some((class, limits(&words[1..])?))
     });

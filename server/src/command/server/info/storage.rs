@@ -100,7 +100,7 @@ pub(super) fn persistence(report: &mut Report<'_>) {
 /// Each save is also a rewrite of the log.
 fn append_only_log(report: &mut Report<'_>, saves: &SaveStatus, requests: u64) {
     let log = report.node.snapshots.active_log().map(|log| log.status());
-    let (rewrites, state) = (Some(saves).filter(|_| log.is_some()), |has_failed| if has_failed { "err" } else { "ok" });
+    let (rewrites, state) = (log.is_some().then_some(saves), |has_failed| if has_failed { "err" } else { "ok" });
     let began_at = rewrites.and_then(|rewrites| rewrites.began_at);
     let is_scheduled = began_at.is_none() && rewrites.is_some_and(|rewrites| requests > rewrites.served);
     report.field("aof_enabled", u8::from(log.is_some()));

@@ -2,7 +2,6 @@
 //! the node's questions. The next poll brings the answers.
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,8 +124,8 @@ impl Frontends {
 }
 
 /// The task of a frontend.
-pub(super) async fn poll_nodes(engine: Arc<Engine>) -> Infallible {
-    let Some(cluster) = &engine.node.cluster else { return std::future::pending().await };
+pub(super) async fn poll_nodes(engine: Arc<Engine>) -> ! {
+    let Some(cluster) = &engine.node.cluster else { std::future::pending().await };
     let (engine, mut states, mut polled, mut polls) =
         (&*engine, cluster.state(), HashSet::new(), FuturesUnordered::new());
     loop {
@@ -145,7 +144,7 @@ pub(super) async fn poll_nodes(engine: Arc<Engine>) -> Infallible {
     }
 }
 
-async fn poll_node(engine: &Engine, member: &Member) -> Infallible {
+async fn poll_node(engine: &Engine, member: &Member) -> ! {
     let mut poll = ProcessRequest { frontend: Some(engine.frontends.own_token), ..ProcessRequest::default() };
     loop {
         match engine.call_member(member, &poll).await {

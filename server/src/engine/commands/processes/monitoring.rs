@@ -1,7 +1,6 @@
 //! Fetches the [transcripts](crate::redis::pubsub::channels::monitors) of all processes for this
 //! process' monitors. If lines may be missing, the monitors are disconnected.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,7 +29,7 @@ impl Engine {
 }
 
 /// The task of each process.
-pub(super) async fn watch(engine: Arc<Engine>) -> Infallible {
+pub(super) async fn watch(engine: Arc<Engine>) -> ! {
     let monitors = &engine.node.pubsub.channels.monitors;
     loop {
         while let Some(watcher) = monitors.watcher() {

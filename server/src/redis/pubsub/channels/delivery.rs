@@ -25,7 +25,7 @@ pub struct Published {
 impl Channels {
     /// Sends a message to this node's subscribers, and queues it for each listener that has some.
     pub fn publish(&self, kind: ChannelKind, channel: &[u8], payload: &[u8]) -> Published {
-        let (registry, mut receivers, mut listeners) = (self.registry.read(), 0, SmallVec::<[_; 8]>::new());
+        let (registry, mut receivers, mut listeners) = (self.registry.read(), 0, SmallVec::<&Arc<_>, 8>::new());
         for (pattern, audience) in registry.audiences_of(kind, channel) {
             self.send_to_clients(audience, kind, pattern, channel, payload);
             receivers += audience.count(Reach::Cluster);

@@ -81,7 +81,7 @@ impl<'t> Walk<'t> {
         let has_no_uses = |branch: &'t Tree| {
             let first = self.found.uses.len();
             self.term(branch.get("expr"));
-            Some(branch.get("expr")).filter(|_| self.found.uses.len() == first)
+            (self.found.uses.len() == first).then(|| branch.get("expr"))
         };
         let tests: Vec<Option<&Tree>> = branches.iter().map(has_no_uses).collect();
         self.one_of(branches.len() + 1, |walk, at| {

@@ -1,6 +1,5 @@
 //! Shows the feed's lag and the problems of the topics in its status.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -25,11 +24,7 @@ const CHANGED_ROWS: &str = "
     WHERE (schemaname::text, relname::text) IN (SELECT * FROM unnest($1::text[], $2::text[]))";
 
 /// Updates the lag in the status. It runs beside the follower, which may wait long for a response.
-pub(super) async fn show_lag(
-    lag: Arc<Mutex<Lag>>,
-    health: Arc<Health>,
-    confirmed: watch::Receiver<FeedPosition>,
-) -> Infallible {
+pub(super) async fn show_lag(lag: Arc<Mutex<Lag>>, health: Arc<Health>, confirmed: watch::Receiver<FeedPosition>) -> ! {
     loop {
         tokio::time::sleep(SHOW_EVERY).await;
         let mut lag = lag.lock();
