@@ -1,8 +1,8 @@
 module examples
 
-go 1.22
+go 1.27
 
 require (
 	github.com/gomodule/redigo v1.9.3
-	github.com/lib/pq v1.10.9
+	github.com/lib/pq v1.12.3
 )

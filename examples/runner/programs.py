@@ -55,7 +55,7 @@ def python() -> Path:
 
 
 def node() -> Path:
-    hint = "install Node.js 20 or later, with npm"
+    hint = "install Node.js 26 or later, with npm"
     npm: Command = [find("npm", hint), "install", "--include=dev", "--no-audit", "--no-fund", "--no-package-lock"]
     install(EXAMPLES / "package.json", NODE_MODULES / ".installed", lambda: quietly(npm))
     return find("node", hint)

@@ -115,7 +115,7 @@ class Server:
                 command, cwd=folder, env=environment(), stdout=log, stderr=log, start_new_session=True, **user
             )
 
-    def __enter__(self) -> "Server":
+    def __enter__(self) -> Server:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -1,6 +1,6 @@
 module linearizability
 
-go 1.26.0
+go 1.27
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
@@ -10,5 +10,5 @@ require (
 require (
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
-	golang.org/x/text v0.41.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 )

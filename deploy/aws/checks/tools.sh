@@ -45,7 +45,7 @@ need_python_packages() {
     cmp -s "$wanted" "$environment.stamp" && return
     echo "installing $1 under $environment"
     python3 -m venv "$environment" || {
-        echo "Install Python 3.11 or later with its module venv (Debian: python3-venv), and run this again." >&2
+        echo "Install Python 3.15 or later with its module venv (Debian: python3-venv), and run this again." >&2
         exit 1
     }
     "$environment/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement "$wanted"

@@ -58,7 +58,7 @@ class Load:
         self.stopping = threading.Event()
         self.threads = [threading.Thread(target=self.repeat, args=[request]) for request in self.requests]
 
-    def __enter__(self) -> "Load":
+    def __enter__(self) -> Load:
         for thread in self.threads:
             thread.start()
         return self

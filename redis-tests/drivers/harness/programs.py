@@ -30,7 +30,7 @@ class Program:
     is_quick: bool = True
 
     @contextmanager
-    def connect(self, url: str) -> Iterator["Session"]:
+    def connect(self, url: str) -> Iterator[Session]:
         with subprocess.Popen(
             self.command,
             cwd=self.directory,

@@ -11,7 +11,6 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 
 import redis
 from rounds import DIRECTORY, HOST, PORT, is_failure_of_the_server
@@ -33,12 +32,10 @@ LOGGED_ERROR = re.compile(r"^redis\.exceptions\..*", re.MULTILINE)
 # Besides faults: redis-py handles NoScriptError, and replaces ExecAbortError with its cause.
 TOLERATED = re.compile(r"\.(Connection|Timeout|ClusterDown|TryAgain|Watch|NoScript|ExecAbort)Error|UNSURE|NOREPLICAS")
 
-T = TypeVar("T")
-
 os.environ |= {"REDIS_URL": URL, "DELIVERED": str(DELIVERED)}
 
 
-def until_it_succeeds(step: Callable[..., T], *arguments: object, **options: object) -> T:
+def until_it_succeeds[T](step: Callable[..., T], *arguments: object, **options: object) -> T:
     """Repeats a step that fails because of a fault."""
     while True:
         try:

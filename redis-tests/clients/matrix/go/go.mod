@@ -1,6 +1,6 @@
 module matrix
 
-go 1.26.0
+go 1.27
 
 require (
 	github.com/gomodule/redigo v1.9.3
