@@ -320,8 +320,10 @@ pub fn forebay_binary() -> PathBuf {
         return path.into();
     }
     let test = env::current_exe().expect("the path of the test binary");
-    // A test is in target/<profile>/deps, and another program in target/<profile>.
-    let directory = test.ancestors().skip(1).find(|directory| !directory.ends_with("deps"));
+    // A test is below target/<profile>/build, and another program in target/<profile>.
+    let is_in_build = test.parent().is_some_and(|directory| directory.ends_with("out"));
+    let directory = if is_in_build { test.ancestors().find(|it| it.ends_with("build")) } else { Some(&*test) };
+    let directory = directory.and_then(Path::parent);
     let built = directory.expect("a build directory").join("forebay");
     assert!(built.exists(), "{} is missing: run `cargo build -p forebay`, or set FOREBAY_BIN", built.display());
     built
