@@ -314,9 +314,6 @@ def lint() -> None:
         Path(sys.executable).with_name("cfn-lint"),
         "--include-checks",
         "I",
-        # The template is too large to pass inline, so the README deploys it with --s3-bucket.
-        "--ignore-checks",
-        "I1004",
         "--template",
         template.PATH,
     ]

@@ -7,7 +7,8 @@ Metadata:
   cfn-lint:
     config:
       # These check the empty defaults of the parameters Existing* and Kafka*, which the rules and conditions keep from being used.
-      ignore_checks: [W1030, W1032, W1033]
+      # I1004 notes that the template is too large to pass inline, so the README deploys it with --s3-bucket.
+      ignore_checks: [I1004, W1030, W1032, W1033]
 
 Parameters:
   Image:
