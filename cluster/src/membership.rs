@@ -70,7 +70,7 @@ use crate::slots::NodeNumber;
 use crate::state::{Applied, ClusterId, ClusterState, Description, Incarnation, Placement, StateChange};
 use crate::{Access, Listener};
 
-pub use self::disk::{DiskError, FILE as LOG_FILE};
+pub use self::disk::{DiskError, FILE as LOG_FILE, log_is_in_use};
 pub use self::lease::NodeLease;
 pub use self::origin::{OriginCheck, OriginComparison};
 pub use self::proposing::ProposeError;

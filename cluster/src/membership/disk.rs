@@ -11,13 +11,17 @@
 //! The file keeps room behind its end, so that Raft goes on when other files have filled the disk.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::ErrorKind;
+use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use openraft::entry::RaftEntry;
 use redb::backends::{FileBackend, InMemoryBackend};
-use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError, TableDefinition};
+use redb::{
+    Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, StorageBackend, StorageError, TableDefinition,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -341,6 +345,13 @@ fn read(database: &Database) -> Result<(Contents, Option<(u64, u64)>), Unreadabl
     Ok((contents, item(&items, Item::Commits)?))
 }
 
+/// True if a process has the log in `directory` open. redb locks byte ranges, which `flock` misses.
+pub fn log_is_in_use(directory: &Path) -> bool {
+    // An exclusive lock needs a file that is open for writing. Closing the file releases the lock.
+    let file = File::options().write(true).open(directory.join(FILE));
+    file.is_ok_and(|file| matches!(FileBackend::new(file).try_lock_range(Unbounded, Unbounded), Ok(false)))
+}
+
 fn open_database(path: &Path) -> Result<Database, DiskError> {
     let name = path.display().to_string();
     let file = files::open(path).map_err(|error| io_error(name.clone(), &error))?;
@@ -426,7 +437,7 @@ pub(super) mod tests {
         }
     }
 
-    impl redb::StorageBackend for Failing {
+    impl StorageBackend for Failing {
         fn len(&self) -> Result<u64, redb::BackendError> {
             self.kept.len()
         }

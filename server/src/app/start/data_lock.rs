@@ -1,11 +1,9 @@
 //! Waits for a data directory that another process still uses. A supervisor such as ECS can start
 //! a node's new process while the old one drains.
 
-use std::fs::{File, TryLockError};
-use std::path::Path;
 use std::time::Duration;
 
-use forebay_cluster::membership::LOG_FILE;
+use forebay_cluster::membership::log_is_in_use;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -19,11 +17,12 @@ const LONGEST_WAIT: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits up to [`LONGEST_WAIT`] until no other process has the Raft log open. This takes no lock and
-/// returns no error: opening the log does both.
+/// returns no error: opening the log does both. A node closes its Raft log after its journal, so the
+/// log's lock stands for the directory.
 pub(crate) async fn wait_until_free(config: &Config) {
     let (Some(directory), Some(_)) = (&config.identity.data_dir, config.role.member()) else { return };
     // If the ports are taken too, the same command was probably run twice. That must fail at once.
-    if !is_locked(directory) || Listeners::bind(config).is_err() {
+    if !log_is_in_use(directory) || Listeners::bind(config).is_err() {
         return;
     }
     warn!(
@@ -32,14 +31,7 @@ pub(crate) async fn wait_until_free(config: &Config) {
         directory.display()
     );
     let deadline = Instant::now() + LONGEST_WAIT;
-    while is_locked(directory) && Instant::now() < deadline {
+    while log_is_in_use(directory) && Instant::now() < deadline {
         sleep(RETRY_INTERVAL).await;
     }
-}
-
-/// A node closes its Raft log after its journal, so the log's lock stands for the directory.
-fn is_locked(directory: &Path) -> bool {
-    // On NFS, an exclusive lock needs a file that is open for writing.
-    let log = File::options().write(true).open(directory.join(LOG_FILE));
-    log.is_ok_and(|log| matches!(log.try_lock(), Err(TryLockError::WouldBlock)))
 }
