@@ -79,6 +79,13 @@ fn a_literal_means_what_it_means_in_postgres() {
          INSERT INTO films VALUES (1, 4.1, 'a'), (2, 4.7, 'b'), (3, 16777216, 'c')"
     ));
     let (mut client, mut direct) = (stage.port.connect(), stage.direct());
+    // The port learns at first sight only after its next request for the cluster's facts.
+    let mut unseen = (0..).map(|number| format!("SELECT id AS column_{number} FROM films WHERE id = 1"));
+    let hits_at_first_sight = || {
+        client.sql(&unseen.next().expect("there is no end"));
+        stage.port.hits() > 0
+    };
+    assert!(eventually(LEARNING_TIME, hits_at_first_sight));
     for sql in [
         "SELECT id FROM films WHERE rating IN (4.1, 4.7) ORDER BY 1",
         "SELECT id FROM films WHERE rating IN (4.1)",
@@ -110,7 +117,7 @@ fn a_literal_means_what_it_means_in_postgres() {
             assert_eq!(client.exchange(&sql.into()), direct.exchange(&sql.into()), "{sql}");
         }
     }
-    assert!(stage.port.hits() > 40, "only {} hits", stage.port.hits());
+    assert!(stage.port.hits() > 41, "only {} hits", stage.port.hits());
 }
 
 #[test]
