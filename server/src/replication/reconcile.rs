@@ -152,7 +152,7 @@ impl Replication {
         } else if holds {
             log.become_replica(listed, listed.replicas.contains(&here));
         } else if log.is_restored {
-            log.role = SlotRole::Away;
+            (log.role, log.state) = (SlotRole::Away, ReplicaState::default());
         } else {
             keyspace.forget_slot(slot);
             *log = SlotLog::default();

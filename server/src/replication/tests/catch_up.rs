@@ -1,6 +1,9 @@
 //! Partial syncs, and the cases that still need a full one.
 
+use forebay_cluster::state::StateChange;
+
 use super::*;
+use crate::replication::effect::{Effect, Record};
 use crate::replication::slot_log::Missed;
 
 const TAG: &str = "{a}";
@@ -187,6 +190,40 @@ fn data_that_waits_for_a_partial_sync_counts_as_lacking_the_owners_writes() {
         assert_eq!(replica.replication.log(slot).lock().missed, Some(Missed::Writes));
         scene.cluster.settle(&[slot]).await;
         assert_eq!(replica.replication.log(slot).lock().missed, None);
+    });
+}
+
+/// The replica skips the state that drops it while the slot still has its owner.
+#[test]
+fn restored_data_takes_no_records_after_its_node_has_lost_the_role() {
+    run(async {
+        let mut scene = Scene::new(10).await;
+        let (owner, replica, slot) = (Arc::clone(&scene.owner), Arc::clone(&scene.replicas[0]), scene.slot);
+        scene.cluster.rejoin(&replica);
+        replica.apply_state(&scene.cluster.state);
+        let ((records, incoming), (outgoing, _replies)) = (mpsc::channel(1), mpsc::channel(100));
+        let (node, from) = (Arc::clone(&replica), owner.number);
+        tokio::spawn(async move { node.replication.follow(&*node, from, EffectStream { outgoing, incoming }).await });
+        let position = replica.replication.status(slot).1;
+        let applied_after = async |record: Record<'_>| {
+            records.send(record.encode().into()).await.unwrap();
+            yield_times(100).await;
+            replica.replication.status(slot).1.sequence - position.sequence
+        };
+        let effect = |number| Record::Effect {
+            slot,
+            sequence: position.sequence + number,
+            effect: Effect::Remove { db: 0, key: b"{a}written" },
+        };
+        applied_after(Record::Continue { slot, since: position.epoch, position }).await;
+        assert_eq!(applied_after(effect(1)).await, 1);
+
+        scene.cluster.state.apply(StateChange::Drain { number: replica.number });
+        scene.cluster.state.apply(StateChange::Down { number: owner.number, incarnation: owner.incarnation });
+        replica.apply_state(&scene.cluster.state);
+        assert_eq!(replica.replication.status(slot).0, SlotRole::Away);
+        assert!(replica.replication.is_being_restored(slot), "the data is kept");
+        assert_eq!(applied_after(effect(2)).await, 1);
     });
 }
 
