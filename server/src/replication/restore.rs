@@ -34,6 +34,7 @@ impl Replication {
             keyspace.forget_slot(slot);
             (log.position, log.resync, log.is_restored) = (Position::default(), None, true);
             (log.is_logged, log.is_behind, log.last_effect) = (false, false, Default::default());
+            (log.skips_digests, log.lacks_effect) = (false, false);
             self.maybe_unsettled.lock().insert(slot);
         }
         is_wanted

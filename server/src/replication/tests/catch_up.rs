@@ -174,6 +174,23 @@ fn restored_data_that_differs_from_its_position_gets_a_full_sync() {
     });
 }
 
+/// Otherwise the restored data would need a full sync.
+#[test]
+fn a_restore_forgets_the_evictions_of_the_data_that_it_replaces() {
+    let (cluster, slot) = (TestCluster::new(1, 1), slot_of(TAG.as_bytes()));
+    let Node { store, replication, .. } = &*cluster.nodes[0];
+    let restore = |sequence| {
+        let (mut keyspace, saved) = (store.lock(slot, START), Position { epoch: 1, sequence });
+        assert!(replication.begin_restore(&mut keyspace, slot, saved));
+        replication.end_restore(&mut keyspace, slot, Some(saved), false);
+    };
+    restore(1);
+    replication.record_eviction(slot, 0, b"{a}evicted");
+    assert!(replication.lacks_entries(slot));
+    restore(2);
+    assert!(!replication.lacks_entries(slot));
+}
+
 /// If the replica takes over a lost slot before it has caught up, it must not send its older
 /// pending writes to the database.
 #[test]
