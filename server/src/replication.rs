@@ -14,7 +14,7 @@
 //! an effect. The effect can arrive before or after the entry, and in both cases the replica ends
 //! with the owner's value. A replica that was complete before keeps its entries until new ones
 //! replace them ([`resync`]). A replica that is only a little behind gets the effects that it has
-//! missed instead ([`catch_up`]).
+//! missed instead ([`catch_up`]). [`replica_state`] has the states of a replica, and all transitions.
 //!
 //! A replica ([`replica`]) applies only records of the node that it knows as the slot's owner. It
 //! acknowledges the number of records that it has processed ([`pacing`]). Before that, it reports
@@ -63,6 +63,7 @@ pub mod read_leases;
 mod reconcile;
 mod recording;
 mod replica;
+mod replica_state;
 mod restore;
 mod resync;
 mod slot_log;
@@ -87,11 +88,12 @@ use crate::base::budget;
 use crate::base::guards::Guards;
 use peer::Peer;
 use read_leases::{GrantedLeases, LeaseTime, ReadableSlots, ReplicaReads};
+use replica_state::Content;
 use slot_logs::{SlotLock, SlotLogs};
 
 pub use ack::Recorded;
 pub use effect::MemoryPressure;
-pub use slot_log::{Missed, SlotRole};
+pub use replica_state::{Missed, SlotRole};
 pub use stream::Opener;
 
 /// Replicates this node's slots to other nodes, and other nodes' slots to this one. Only a node of
@@ -290,7 +292,7 @@ impl Replication {
     /// This node's role for the slot, and the position of the slot's data here.
     pub fn status(&self, slot: u16) -> (SlotRole, Position) {
         let log = self.log(slot).lock();
-        (log.role, log.position)
+        (log.role(), log.position)
     }
 
     /// For a slot that this node has taken over: the epoch at which the former owner had taken it
@@ -303,20 +305,18 @@ impl Replication {
     /// True if this node's data of the slot was complete at some time since the node was assigned
     /// the slot. It stays true during a later full sync.
     pub fn has_complete_data(&self, slot: u16) -> bool {
-        self.log(slot).lock().position != Position::default()
+        self.log(slot).lock().state().has_position()
     }
 
     /// True if this node's replica of the slot may lack entries that the owner has, until a full sync has ended.
     pub fn lacks_entries(&self, slot: u16) -> bool {
-        let log = self.log(slot).lock();
-        log.skips_digests || log.resync.is_some()
+        self.log(slot).lock().state().lacks_entries()
     }
 
     /// True if this node's data of the slot may have only a part of a command's changes, because a
     /// full sync has replaced some entries, or an effect has failed.
     pub fn is_between_positions(&self, slot: u16) -> bool {
-        let log = self.log(slot).lock();
-        log.resync.is_some() || log.lacks_effect
+        matches!(self.log(slot).lock().state().content(), Content::Mixed | Content::Diverged(_))
     }
 
     /// Prefetches the logs that changes of these keys are recorded in.

@@ -15,7 +15,6 @@ use forebay_store::{ArrivingEntry, Key, Keyspace, LentEntry, Malformed, ObjectTy
 use tokio::sync::mpsc;
 
 use super::effect::Record;
-use super::slot_log::ReplicaState;
 use super::{Host, Replication};
 use crate::base::pieces::{LONGEST_WAIT, Piece};
 use crate::base::{budget, pieces};
@@ -110,8 +109,8 @@ impl Replication {
 
     /// Frees the pieces so far if the replica will refuse the value.
     pub(super) fn review(&self, stream: u64, arrival: &mut IncomingValue<'_>) {
-        let state = self.log(arrival.slot).lock().state;
-        if !matches!(state, ReplicaState::Receiving { stream: own, .. } if own == stream) {
+        let state = *self.log(arrival.slot).lock().state();
+        if !(state.is_receiving() && state.takes(stream)) {
             arrival.entry = None;
         }
     }
@@ -120,7 +119,7 @@ impl Replication {
     fn supersede(&self, host: &dyn Host, stream: u64, key: &Key<'_>) -> Superseded<'_> {
         let mut keyspace = host.store().lock(key.slot(), host.now());
         let log = self.log(key.slot()).lock();
-        if !log.is_in_sync && matches!(log.state, ReplicaState::Receiving { stream: own, .. } if own == stream) {
+        if !log.is_in_sync && log.state().is_receiving() && log.state().takes(stream) {
             keyspace.uninstall(key);
         }
         let bytes = keyspace.peek(key).map_or(0, |old| old.memory_usage(Some(LentEntry::SAMPLES)) as u64);

@@ -9,7 +9,8 @@ use forebay_cluster::state::{ClusterState, Position, Slot, SlotSet};
 use forebay_store::{Garbage, Keyspace};
 
 use super::peer::Peer;
-use super::slot_log::{Missed, Replica, ReplicaState, SlotLog, SlotRole, Takeover};
+use super::replica_state::{Event, Missed, SlotRole};
+use super::slot_log::{Replica, SlotLog, Takeover};
 use super::{Host, Replication};
 use crate::base::guards::Guard;
 
@@ -45,7 +46,7 @@ impl Replication {
             if kept.is_none() {
                 self.apply_slot(host, &mut keyspace, slot, here, new);
             }
-            let role = self.log(slot).lock().role;
+            let role = self.log(slot).lock().role();
             changed(&mut keyspace, slot, role);
             garbage = std::mem::take(keyspace.garbage());
             drop(keyspace);
@@ -62,7 +63,9 @@ impl Replication {
     /// Declares the entries that this node has of a slot complete, although no owner has sent them.
     /// So they stay when the node becomes the slot's owner.
     pub fn vouch_for(&self, slot: u16) {
-        self.log(slot).lock().position = Position { epoch: 0, sequence: 1 };
+        let mut log = self.log(slot).lock();
+        log.note(Event::Vouched);
+        log.position = Position { epoch: 0, sequence: 1 };
     }
 
     /// The epoch of the last cluster state that was applied.
@@ -94,18 +97,16 @@ impl Replication {
     /// the slot was restored, which may have begun after the state that gave it an owner.
     fn is_unsettled(&self, slot: u16, epoch: u64) -> bool {
         let log = self.log(slot).lock();
-        log.is_restored || log.refused_since().is_some_and(|assigned_at| assigned_at < epoch)
+        log.state().is_restored() || log.refused_since().is_some_and(|assigned_at| assigned_at < epoch)
     }
 
     /// Ends the node's role in a slot after it was declared down. The data stays as if it were restored.
     fn set_aside(&self, slot: u16, here: NodeNumber, listed: &Slot, is_current: bool) {
         let mut log = self.log(slot).lock();
         self.end_read_leases(&mut log, slot, here, listed);
-        if log.role != SlotRole::Away || log.is_restored {
+        log.note(Event::DeclaredDown { missed: if is_current { Missed::Invalidations } else { Missed::Writes } });
+        if log.state().is_restored() {
             log.replicas.clear();
-            (log.role, log.state) = (SlotRole::Away, ReplicaState::default());
-            (log.is_restored, log.is_behind) = (true, false);
-            log.missed = Some(if is_current { Missed::Invalidations } else { Missed::Writes });
             self.maybe_unsettled.lock().insert(slot);
         }
     }
@@ -118,44 +119,34 @@ impl Replication {
         here: NodeNumber,
         state: &ClusterState,
     ) {
-        let (listed, epoch) = (state.slot(slot), state.epoch());
+        let (listed, since) = (state.slot(slot), state.slot(slot).owned_since);
         let mut log = self.log(slot).lock();
-        let before = log.role;
+        let before = log.role();
         self.end_read_leases(&mut log, slot, here, listed);
-        let holds = listed.replicas.contains(&here) || listed.syncing.contains(&here);
-        if log.is_restored && listed.owner.is_some_and(|owner| owner != here) {
-            if listed.syncing.contains(&here) {
-                // The data may catch up. Until then, it lacks the other owner's writes.
-                log.missed = Some(Missed::Writes);
-            } else {
-                keyspace.forget_slot(slot);
-                *log = SlotLog::default();
-            }
-        }
+        let is_in_sync = listed.replicas.contains(&here);
+        let holds = is_in_sync || listed.syncing.contains(&here);
         // A syncing node may take over a lost slot, even without having seen the state with the loss.
-        let follows_loss =
-            || listed.owner == Some(here) && listed.replicas.is_empty() && state.losses().epoch >= listed.owned_since;
-        if matches!(log.role, SlotRole::Replica { .. }) && (holds && listed.is_lost() || follows_loss()) {
-            log.is_restored = true;
-            log.missed.get_or_insert(Missed::Invalidations);
+        let follows_loss = || listed.owner == Some(here) && listed.replicas.is_empty() && state.losses().epoch >= since;
+        if holds && listed.is_lost() || follows_loss() {
+            log.note(Event::Lost);
         }
         if listed.owner == Some(here) {
-            if let Some(missed) = log.missed.take() {
-                host.drop_rows(keyspace, slot, missed);
+            let is_takeover = before != SlotRole::Owner { since };
+            if is_takeover {
+                log.take_over(host, keyspace, slot, since);
             }
-            log.become_owner(keyspace, slot, listed.owned_since);
-            self.update_replicas(&mut log, slot, here, listed, epoch);
+            self.update_replicas(&mut log, slot, here, listed, state.epoch(), is_takeover);
             // A new replica may have entries that this node has never had.
             keyspace.mark_for_flush(slot);
-            let has_replicas = !log.replicas.is_empty();
-            log.role = SlotRole::Owner { since: listed.owned_since, has_replicas };
-        } else if holds {
-            log.become_replica(listed, listed.replicas.contains(&here));
-        } else if log.is_restored {
-            (log.role, log.state) = (SlotRole::Away, ReplicaState::default());
         } else {
-            keyspace.forget_slot(slot);
-            *log = SlotLog::default();
+            let event = if holds {
+                Event::Assigned { owner: listed.owner, since, is_in_sync }
+            } else {
+                Event::Unassigned { has_owner: listed.owner.is_some() }
+            };
+            let _never_rejected = log.apply(keyspace, slot, event);
+            log.replicas.clear();
+            (log.is_in_sync, log.takeover) = (is_in_sync, None);
         }
         self.log_role(keyspace, &mut log, slot, before);
     }
@@ -163,8 +154,7 @@ impl Replication {
     /// Ends the slot's read leases if its owner changes, and this node's own if it is no longer in
     /// sync.
     fn end_read_leases(&self, log: &mut SlotLog, slot: u16, here: NodeNumber, listed: &Slot) {
-        let stays_owner = listed.owner == Some(here)
-            && matches!(log.role, SlotRole::Owner { since, .. } if since == listed.owned_since);
+        let stays_owner = listed.owner == Some(here) && log.role() == SlotRole::Owner { since: listed.owned_since };
         if !stays_owner {
             // The stream may live on, and renew the lease for other slots.
             if self.guards.has(Guard::Handovers) {
@@ -173,12 +163,20 @@ impl Replication {
             log.readers = None;
         }
         let role = SlotRole::Replica { owner: listed.owner, since: listed.owned_since };
-        if log.role != role || !listed.replicas.contains(&here) {
+        if log.role() != role || !listed.replicas.contains(&here) {
             self.readable.forget(slot);
         }
     }
 
-    fn update_replicas(&self, log: &mut SlotLog, slot: u16, here: NodeNumber, listed: &Slot, epoch: u64) {
+    fn update_replicas(
+        &self,
+        log: &mut SlotLog,
+        slot: u16,
+        here: NodeNumber,
+        listed: &Slot,
+        epoch: u64,
+        is_takeover: bool,
+    ) {
         let others = |numbers: &[NodeNumber], in_sync| {
             numbers.iter().filter(|number| **number != here).map(move |number| (*number, in_sync)).collect::<Vec<_>>()
         };
@@ -193,15 +191,22 @@ impl Replication {
             let is_replaced = |replica: &Replica| !in_sync && replica.was_added_before(listed.syncing_since);
             let needs_follow = |replica: &Replica| is_refused && replica.has_refused() || is_replaced(replica);
             match log.replica(number) {
-                Some(replica) if !needs_follow(replica) => replica.set_in_sync(in_sync),
-                Some(replica) if is_replaced(replica) => {
-                    // `detach` discards `is_proposed`, because an earlier proposal of this replica
-                    // as complete no longer holds.
-                    log.detach(number);
-                    log.attach(slot, &self.peer_or_new(number), in_sync, epoch);
+                Some(replica) if !needs_follow(replica) => {
+                    replica.set_in_sync(in_sync);
+                    continue;
                 }
-                Some(_) | None => log.attach(slot, &self.peer_or_new(number), in_sync, epoch),
+                // `detach` discards `is_proposed`, because an earlier proposal of this replica as
+                // complete no longer holds.
+                Some(replica) if is_replaced(replica) => log.detach(number),
+                Some(_) | None => {}
             }
+            if log.replicas.is_empty() && !is_takeover && log.inherited().is_none() {
+                // The slot had no replicas. The new sequence number differs from the position of any
+                // earlier replica, so such a replica gets a full sync. But while the slot is unchanged
+                // since the takeover, the former owner's replicas can continue.
+                log.position.sequence += 1;
+            }
+            log.attach(slot, &self.peer_or_new(number), in_sync, epoch);
         }
     }
 
@@ -234,42 +239,17 @@ impl Replication {
 }
 
 impl SlotLog {
-    /// Makes this node the owner of the slot, or keeps it as the owner.
-    fn become_owner(&mut self, keyspace: &mut Keyspace<'_>, slot: u16, since: u64) {
-        if matches!(self.role, SlotRole::Owner { since: known, .. } if known == since) {
-            return;
+    /// Makes this node the owner of the slot. It continues the former owner's sequence numbers, so that
+    /// replicas at the same position need no full sync. If its data is not exact, every replica needs one,
+    /// because this node would never tell them to remove the entries that it lacks.
+    fn take_over(&mut self, host: &dyn Host, keyspace: &mut Keyspace<'_>, slot: u16, since: u64) {
+        let (state, from) = (*self.state(), self.position);
+        if let Some(missed) = state.missed() {
+            host.drop_rows(keyspace, slot, missed);
         }
-        let held = self.position;
-        if held == Position::default() {
-            // The data here was never complete, so it is useless.
-            keyspace.forget_slot(slot);
-        }
-        // This node continues the former owner's sequence numbers, so that replicas at the same
-        // position need no full sync. If a full sync to this node was interrupted (`resync`), some
-        // entries here are newer than the position. Then every replica needs a full sync. The same
-        // holds if this node lacks an effect or entries, because it would never tell the replicas
-        // to remove theirs.
-        let is_exact = self.resync.take().is_none() && !self.is_restored && !self.skips_digests && !self.lacks_effect;
-        self.is_logged &= !self.lacks_effect;
-        self.is_restored = false;
-        self.lacks_effect = false;
-        self.is_behind = false;
-        self.takeover = (held != Position::default()).then_some(Takeover { from: held, is_exact });
-        self.position = Position { epoch: since, sequence: held.sequence };
+        let _never_rejected = self.apply(keyspace, slot, Event::Promoted { since });
+        self.takeover = state.has_position().then_some(Takeover { from, is_exact: state.is_exact() });
+        self.position = Position { epoch: since, sequence: from.sequence };
         self.replicas.clear();
-        self.state = ReplicaState::default();
-        self.skips_digests = false;
-    }
-
-    /// Makes this node a replica of the slot.
-    fn become_replica(&mut self, listed: &Slot, is_in_sync: bool) {
-        let role = SlotRole::Replica { owner: listed.owner, since: listed.owned_since };
-        if self.role != role {
-            // Records of the former owner are no longer applied.
-            self.state = ReplicaState::default();
-            self.is_behind |= listed.owner.is_some() && !is_in_sync;
-        }
-        self.replicas.clear();
-        (self.role, self.is_in_sync, self.takeover) = (role, is_in_sync, None);
     }
 }

@@ -18,6 +18,7 @@ use super::ack::Recorded;
 use super::aof::AppendOnlyLog;
 use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
 use super::outbox::{Delivery, Shared};
+use super::replica_state::Event;
 use super::slot_log::{Replica, SlotLog};
 use crate::base::changes::{KeyChange, Replay};
 use crate::base::guards::Guard;
@@ -136,8 +137,8 @@ impl Replication {
             return self.record_removal(slot, db, key);
         }
         let mut log = self.log(slot).lock();
-        log.skips_digests = true;
-        if log.is_logged {
+        log.note(Event::Evicted);
+        if log.state().is_logged() {
             self.log_effect(&log, slot, Effect::Remove { db, key });
         }
     }

@@ -16,15 +16,15 @@ use futures_util::TryFutureExt;
 use smallvec::SmallVec;
 
 use super::aof::DiskAcks;
-use super::applying::ApplyError;
 use super::backlog::Lane;
-use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
+use super::effect::{Effect, Lag, MalformedRecord, Record, ReplicaReply};
 use super::frames::{Assembler, whole_records};
 use super::huge::IncomingValue;
 use super::outbox::FRAME;
 use super::pacing::Pacing;
 use super::read_leases::{LeaseHolder, ReplicaReads};
-use super::slot_log::{ReplicaState, SlotLog};
+use super::replica_state::{ApplyError, Event};
+use super::slot_log::SlotLog;
 use super::{EffectStream, Host, Replication};
 use crate::base::{budget, stall};
 
@@ -311,19 +311,19 @@ impl Replication {
         let (mut replies, mut logged) = (SmallVec::new(), SmallVec::<_, 4>::new());
         for (record, encoded) in records.iter().zip(record.encoded_parts(bytes)) {
             let (slot, mut log) = (record.slot(), self.log(record.slot()).lock());
-            let (before, is_catching_up) = (log.position, log.is_catching_up_by(stream));
+            let (before, is_catching_up) = (log.position, log.state().is_catching_up_by(stream));
             let done = if !is_refused {
                 self.apply_to_slot(host, &mut keyspace, &mut log, source, (record, bytes), &mut arrived)
             } else if log.has_other_owner(from) {
-                Err(ApplyError::Refused)
+                log.apply(&mut keyspace, slot, Event::Refused { stream }).map(drop)
             } else {
                 // If the sender still owns this slot, the replica needs a full sync, because it skips
                 // a change.
-                log.state_in(stream).and(Err(ApplyError::Diverged))
+                log.apply(&mut keyspace, slot, Event::Mismatch { stream }).map(drop)
             };
             match record {
                 Record::Effect { effect, .. } if done.is_ok() => {
-                    if matches!(log.state, ReplicaState::Following { .. }) {
+                    if log.state().is_advancing() {
                         self.backlog.keep_applied(lane, &mut log.last_effect, encoded);
                     }
                     self.count_writes(host, slot, effect);
@@ -339,12 +339,12 @@ impl Replication {
                 Err(ApplyError::Malformed) => return Err(MalformedRecord.into()),
                 Err(ApplyError::Reported) => continue,
                 Err(ApplyError::Diverged) => Some(ReplicaReply::Diverged { slot }),
-                Err(ApplyError::Behind(lag)) => Some(ReplicaReply::Behind { slot, record: number, lag }),
+                Err(ApplyError::Behind) => {
+                    let lag = Lag { position: log.position, is_restored: log.state().is_restored() };
+                    Some(ReplicaReply::Behind { slot, record: number, lag })
+                }
                 Err(ApplyError::Refused) => Some(ReplicaReply::Refused { slot, record: number }),
             };
-            if failure.is_some() {
-                log.detach_from(stream);
-            }
             self.count(record, failure, is_catching_up);
             replies.extend(failure);
         }
@@ -370,17 +370,17 @@ impl Replication {
         done: &Result<(), ApplyError>,
         before: Position,
     ) -> bool {
-        let (slot, is_following) = (record.slot(), matches!(log.state, ReplicaState::Following { .. }));
+        let (slot, is_following) = (record.slot(), log.state().is_advancing());
         match (record, done) {
             (_, Err(ApplyError::Diverged | ApplyError::Malformed)) | (Record::Begin { .. }, Ok(())) => {
                 self.stop_logging(log, slot);
             }
-            (_, Err(ApplyError::Behind(_))) => self.log_completeness(log, slot),
-            (Record::Follow { .. }, Ok(())) if log.is_logged && log.position == before => {
+            (_, Err(ApplyError::Behind)) => self.log_completeness(log, slot),
+            (Record::Follow { .. }, Ok(())) if log.state().is_logged() && log.position == before => {
                 self.log_completeness(log, slot);
             }
             (Record::Follow { .. } | Record::End { .. }, Ok(())) => self.log_position(keyspace, log, slot),
-            (Record::Effect { .. }, Ok(())) if is_following && log.is_logged => return true,
+            (Record::Effect { .. }, Ok(())) if is_following && log.state().is_logged() => return true,
             (Record::Effect { .. }, Ok(())) if is_following => self.aof().into_iter().for_each(|aof| aof.leave_out()),
             _ => {}
         }

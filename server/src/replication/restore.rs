@@ -9,32 +9,27 @@ use forebay_cluster::state::Position;
 use forebay_store::Keyspace;
 
 use super::Replication;
-use super::slot_log::{NO_STREAM, SlotRole};
+use super::replica_state::{Content, Entries, Event, NO_STREAM};
 
 impl Replication {
     /// The position of the slot's data. The default if the data is incomplete, or a mix of two
     /// positions during a full sync.
     pub fn exact_position(&self, slot: u16) -> Position {
         let log = self.log(slot).lock();
-        if log.resync.is_some() { Position::default() } else { log.position }
+        if log.state().content() == Content::Mixed { Position::default() } else { log.position }
     }
 
     /// True if this node's replica may lack the slot's part of a transaction that other slots have.
     pub fn is_behind(&self, slot: u16) -> bool {
-        self.log(slot).lock().is_behind
+        self.log(slot).lock().state().is_behind()
     }
 
     /// Empties a slot without an owner, so that a snapshot at position `saved` can fill it. Returns
     /// false if the slot has an owner, or this node's data is at least as new.
     pub fn begin_restore(&self, keyspace: &mut Keyspace<'_>, slot: u16, saved: Position) -> bool {
         let mut log = self.log(slot).lock();
-        let is_wanted =
-            saved > log.position && matches!(log.role, SlotRole::Away | SlotRole::Replica { owner: None, .. });
+        let is_wanted = saved > log.position && log.apply(keyspace, slot, Event::RestoreBegan) == Ok(Entries::Discard);
         if is_wanted {
-            keyspace.forget_slot(slot);
-            (log.position, log.resync, log.is_restored) = (Position::default(), None, true);
-            (log.is_logged, log.is_behind, log.last_effect) = (false, false, Default::default());
-            (log.skips_digests, log.lacks_effect) = (false, false);
             self.maybe_unsettled.lock().insert(slot);
         }
         is_wanted
@@ -54,7 +49,7 @@ impl Replication {
 
     /// False once this node owns the slot, or has given the restored data up. Call it under the lock of the slot's shard.
     pub fn is_being_restored(&self, slot: u16) -> bool {
-        self.log(slot).lock().is_restored
+        self.log(slot).lock().state().is_restored()
     }
 
     /// Gives a restored slot its position, or empties it if the snapshot was damaged. `is_logged` is true if
@@ -62,8 +57,11 @@ impl Replication {
     pub fn end_restore(&self, keyspace: &mut Keyspace<'_>, slot: u16, saved: Option<Position>, is_logged: bool) {
         let mut log = self.log(slot).lock();
         match saved {
-            _ if !log.is_restored => {}
-            Some(position) => (log.position, log.is_logged) = (position, is_logged),
+            _ if !log.state().is_restored() => {}
+            Some(position) => {
+                log.note(Event::RestoreEnded { is_logged });
+                log.position = position;
+            }
             None => keyspace.forget_slot(slot),
         }
     }

@@ -1,4 +1,4 @@
-//! A node's replication state of one slot: the node's role, the position of its data, and the
+//! A node's replication state of one slot: the [`ReplicaState`] and the position of its data, and the
 //! replicas to which an owner sends changes. [`crate::replication`] explains effects, streams and
 //! full syncs.
 
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use forebay_cluster::NodeNumber;
 use forebay_cluster::state::Position;
-use forebay_store::SlotCursor;
+use forebay_store::{Keyspace, SlotCursor};
 use smallvec::SmallVec;
 
 use super::backlog::Address;
@@ -15,44 +15,32 @@ use super::effect::{Lag, Record};
 use super::outbox::{Delivery, Shared};
 use super::peer::Peer;
 use super::read_leases::SlotReaders;
+use super::replica_state::{ApplyError, Entries, Event, Outcome, ReplicaState, SlotRole, next};
 use super::resync::Resync;
 
 /// The replication state of one slot. It has its own lock. Code that also uses the slot's entries
 /// locks the shard first.
 #[derive(Default)]
 pub(super) struct SlotLog {
-    pub(super) role: SlotRole,
+    /// Only [`Self::apply`] and [`Self::note`] change it.
+    state: ReplicaState,
     /// This node's data of the slot is at this position or newer. The position has its default
     /// value if the data was never complete.
     pub(super) position: Position,
-    /// Set during a full sync to this node, if its replica was complete before. Until the full sync
-    /// ends, some entries are newer than `position`.
+    /// The owner's position during a full sync. It advances with each effect, and becomes `position` at the end.
+    pub(super) sync_position: Position,
+    /// The keys that have arrived, in the state [`ReplicaState::Resyncing`].
     pub(super) resync: Option<Box<Resync>>,
-    /// The position counts an effect that has failed here, or a digest has differed. Only a full sync
-    /// repairs the replica, even if the stream ends before the owner learns of the failure.
-    pub(super) lacks_effect: bool,
     /// The data with which this node has become the owner. `None` if it had none.
     pub(super) takeover: Option<Takeover>,
     /// The slot's latest effect in the backlog.
     pub(super) last_effect: Address,
-    /// This node's replica is known or likely to lack effects, and its sync has not ended.
-    pub(super) is_behind: bool,
     /// The replicas on other nodes, if this node owns the slot.
     pub(super) replicas: SmallVec<Replica, 2>,
     /// The replicas that answer the slot's reads, if this node owns it.
     pub(super) readers: Option<Box<SlotReaders>>,
     /// The cluster can promote this node's replica.
     pub(super) is_in_sync: bool,
-    /// The state of this node's replica, if it has one.
-    pub(super) state: ReplicaState,
-    /// This node's replica lacks entries that the owner has, because of an eviction here or a
-    /// [`Record::ReplicaIncomplete`]. So its digest differs from the owner's, and is not compared.
-    pub(super) skips_digests: bool,
-    /// The data comes from this node's snapshot, or from before the node was declared down.
-    pub(super) is_restored: bool,
-    pub(super) missed: Option<Missed>,
-    /// The snapshot and the append-only log have this node's data of the slot.
-    pub(super) is_logged: bool,
 }
 
 /// A new owner's data of a slot.
@@ -62,27 +50,6 @@ pub(super) struct Takeover {
     pub(super) from: Position,
     /// False if the data may differ from that of other replicas at this position.
     pub(super) is_exact: bool,
-}
-
-/// The changes that a node's data of a slot may lack, because the node was down or the slot was lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Missed {
-    Invalidations,
-    /// Another node has served the slot since. It may have sent later writes to the database.
-    Writes,
-}
-
-/// A node's role for a slot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum SlotRole {
-    /// The node has no data of the slot.
-    #[default]
-    Away,
-    /// The node serves the slot, and became its owner in epoch `since`. `has_replicas` is true if
-    /// other nodes have replicas of the slot, complete or not.
-    Owner { since: u64, has_replicas: bool },
-    /// The node has a replica, or is being sent one.
-    Replica { owner: Option<NodeNumber>, since: u64 },
 }
 
 /// A replica on another node, as the slot's owner sees it.
@@ -122,28 +89,6 @@ pub(super) enum Stage {
     /// The replica does not accept the slot from this node.
     Refused,
 }
-
-/// The state of this node's replica: the stream whose effects it applies, if any.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReplicaState {
-    /// The replica applies no effects until the next `Follow` or `Begin`. It has already reported
-    /// this in stream `reported`, and does not repeat the report there.
-    Detached { reported: u64 },
-    /// The replica is complete and follows this stream.
-    Following { stream: u64 },
-    /// The replica gets a full sync by this stream. `at` advances with each effect, and becomes the
-    /// replica's position at the end.
-    Receiving { stream: u64, at: Position },
-}
-
-impl Default for ReplicaState {
-    fn default() -> Self {
-        ReplicaState::Detached { reported: NO_STREAM }
-    }
-}
-
-/// The stream number that stands for no stream.
-pub(super) const NO_STREAM: u64 = 0;
 
 impl Replica {
     /// True if the slot's effects are sent to this replica.
@@ -240,8 +185,50 @@ impl Replica {
 }
 
 impl SlotLog {
+    #[inline]
+    pub(super) fn state(&self) -> &ReplicaState {
+        &self.state
+    }
+
+    #[inline]
+    pub(super) fn role(&self) -> SlotRole {
+        self.state.role()
+    }
+
+    #[inline]
     pub(super) fn is_owner(&self) -> bool {
-        matches!(self.role, SlotRole::Owner { .. })
+        matches!(self.state, ReplicaState::Owner { .. })
+    }
+
+    /// Moves to the state after `event`, and empties the slot if the transition says so.
+    pub(super) fn apply(&mut self, keyspace: &mut Keyspace<'_>, slot: u16, event: Event) -> Outcome {
+        let outcome = self.transition(event);
+        if outcome == Ok(Entries::Discard) {
+            (self.position, self.last_effect) = Default::default();
+            keyspace.forget_slot(slot);
+        }
+        outcome
+    }
+
+    /// As [`Self::apply`], for an event that never empties the slot. Returns the rejection of a record.
+    pub(super) fn note(&mut self, event: Event) -> Option<ApplyError> {
+        let outcome = self.transition(event);
+        debug_assert_ne!(outcome, Ok(Entries::Discard), "{event:?}");
+        outcome.err()
+    }
+
+    fn transition(&mut self, event: Event) -> Outcome {
+        let (state, outcome) = next(self.state, event);
+        self.state = state;
+        if !matches!(state, ReplicaState::Resyncing { .. }) {
+            self.resync = None;
+        }
+        outcome
+    }
+
+    #[cfg(test)]
+    pub(super) fn set_state(&mut self, state: ReplicaState) {
+        self.state = state;
     }
 
     /// Identifies the present period in which this node owns the slot, by the last 16 bits of the
@@ -249,9 +236,9 @@ impl SlotLog {
     /// [`Recorded`](super::Recorded) stores many tenures. Two periods are confused only if they
     /// began a multiple of 65,536 epochs apart.
     pub(super) fn tenure(&self) -> Option<u16> {
-        match self.role {
-            SlotRole::Owner { since, .. } => Some(since as u16),
-            SlotRole::Replica { .. } | SlotRole::Away => None,
+        match self.state {
+            ReplicaState::Owner { since, .. } => Some(since as u16),
+            _ => None,
         }
     }
 
@@ -332,13 +319,6 @@ impl SlotLog {
     /// Adds a replica, or sends `Follow` again to a known one. From then on, the replica gets the
     /// slot's effects. It requests a sync if its data is not at the owner's position.
     pub(super) fn attach(&mut self, slot: u16, peer: &Arc<Peer>, in_sync: bool, assigned_at: u64) {
-        let is_takeover = !matches!(self.role, SlotRole::Owner { since, .. } if since == self.position.epoch);
-        if self.replicas.is_empty() && !is_takeover && self.inherited().is_none() {
-            // The slot had no replicas. The new sequence number differs from the position of any
-            // earlier replica, so such a replica gets a full sync. But while the slot is unchanged
-            // since the takeover, the former owner's replicas can continue.
-            self.position.sequence += 1;
-        }
         let (skips_digests, is_proposed) =
             self.replica(peer.number).map_or((false, false), |replica| (replica.skips_digests, replica.is_proposed));
         self.detach(peer.number);

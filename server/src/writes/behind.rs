@@ -113,7 +113,7 @@ pub fn recall(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bo
 /// of their records are higher, too.
 fn owner_since(writes: &Writes, slot: u16) -> u64 {
     match writes.core.member().map(|member| member.replication.status(slot).0) {
-        Some(SlotRole::Owner { since, .. }) => since,
+        Some(SlotRole::Owner { since }) => since,
         _ => writes.core.topology.load().epoch(),
     }
 }

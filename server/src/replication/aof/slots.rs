@@ -20,7 +20,8 @@ use super::{AppendOnlyLog, LoggedKey, Rotation};
 use crate::base::guards::Guard;
 use crate::replication::Replication;
 use crate::replication::effect::{Effect, LENGTH, Record, Writer};
-use crate::replication::slot_log::{SlotLog, SlotRole};
+use crate::replication::replica_state::{Event, SlotRole};
+use crate::replication::slot_log::SlotLog;
 
 /// A larger buffer for records is freed after use. In bytes.
 const KEPT_SCRATCH: usize = 64 << 10;
@@ -50,7 +51,9 @@ impl Replication {
         let aof = self.aof()?;
         let (mut marks, mut added) = (Vec::new(), Vec::new());
         for slot in 0..SLOT_COUNT {
-            let was_logged = std::mem::replace(&mut self.log(slot).lock().is_logged, is_saved(slot));
+            let mut log = self.log(slot).lock();
+            let was_logged = log.state().is_logged();
+            log.note(Event::Logged(is_saved(slot)));
             if is_saved(slot) && !was_logged {
                 // If this snapshot fails, the former one must not get the slot's next changes.
                 Record::ReplicaIncomplete { slot }.write(&mut marks);
@@ -86,26 +89,27 @@ impl Replication {
         before: SlotRole,
     ) {
         let Some(aof) = self.aof() else { return };
-        match (before, log.role) {
-            (SlotRole::Owner { since: former, .. }, SlotRole::Owner { since, .. }) if former == since => {}
+        match (before, log.role()) {
+            (SlotRole::Owner { since: former }, SlotRole::Owner { since }) if former == since => {}
             (_, SlotRole::Owner { .. }) => {
                 aof.update(|buffer| buffer.note_promotion());
                 self.log_position(keyspace, log, slot);
             }
-            (_, role) => self.set_incomplete(aof, slot, role != SlotRole::Away && (!log.is_logged || log.is_behind)),
+            (_, SlotRole::Replica { .. }) => self.log_completeness(log, slot),
+            (_, SlotRole::Away) => self.set_incomplete(aof, slot, false),
         }
     }
 
     /// Logs the slot's position, with all its entries if the log lacks changes of the slot.
     pub(in crate::replication) fn log_position(&self, keyspace: &Keyspace<'_>, log: &mut SlotLog, slot: u16) {
         let (Some(aof), position, is_own) = (self.aof(), log.position, log.is_owner()) else { return };
-        if log.is_logged {
+        if log.state().is_logged() {
             let mut record = Record::End { slot, position }.encode();
             aof.append(&mut record, None, is_own);
         } else if let Some(mut records) = aof.copy_of_slot(keyspace, slot, position) {
             aof.buffer.lock().appended_slots.insert(slot);
             aof.append(&mut records, None, is_own);
-            log.is_logged = true;
+            log.note(Event::Logged(true));
         } else if is_own {
             aof.note_gap();
         } else {
@@ -118,7 +122,7 @@ impl Replication {
     /// may have later parts of a transaction.
     pub(in crate::replication) fn log_completeness(&self, log: &SlotLog, slot: u16) {
         if let Some(aof) = self.aof() {
-            self.set_incomplete(aof, slot, !log.is_owner() && (!log.is_logged || log.is_behind));
+            self.set_incomplete(aof, slot, !log.is_owner() && (!log.state().is_logged() || log.state().is_behind()));
         }
     }
 
@@ -129,8 +133,8 @@ impl Replication {
 
     /// Notes that a replica needs a full sync. The log keeps the former content until that has ended.
     pub(in crate::replication) fn stop_logging(&self, log: &mut SlotLog, slot: u16) {
-        if let Some(aof) = self.aof().filter(|_| matches!(log.role, SlotRole::Replica { .. })) {
-            log.is_logged = false;
+        if let Some(aof) = self.aof().filter(|_| matches!(log.role(), SlotRole::Replica { .. })) {
+            log.note(Event::Logged(false));
             self.set_incomplete(aof, slot, true);
         }
     }

@@ -10,7 +10,6 @@ use super::{LeaseTime, MAX_LEASE, RENEWAL_INTERVAL, ReadableSlots, ReplicaReads}
 use crate::base::beat;
 use crate::base::guards::Guard;
 use crate::replication::effect::{LeaseTerms, Record, ReplicaReply};
-use crate::replication::slot_log::ReplicaState;
 use crate::replication::{Host, Replication};
 
 /// After this many renewals without a read, the lease is left to end, so that idle nodes stay idle.
@@ -121,7 +120,7 @@ impl<'r> LeaseHolder<'r> {
     /// False unless the replica is complete, and follows this stream.
     fn claim(&self, slot: u16) -> bool {
         let log = self.replication.log(slot).lock();
-        let is_following = log.state == ReplicaState::Following { stream: self.stream };
+        let is_following = log.state().is_advancing() && log.state().takes(self.stream);
         if is_following {
             self.slots().claim(slot, self.stream);
         }

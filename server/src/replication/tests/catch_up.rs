@@ -4,7 +4,7 @@ use forebay_cluster::state::StateChange;
 
 use super::*;
 use crate::replication::effect::{Effect, Record};
-use crate::replication::slot_log::Missed;
+use crate::replication::replica_state::{Marks, NO_STREAM, ReplicaState, RestoredData};
 
 const TAG: &str = "{a}";
 
@@ -68,7 +68,9 @@ impl Scene {
         });
         assert!(!loaded.is_empty());
         loaded.iter().for_each(|key| self.remove_unrecorded(node, key));
-        node.replication.log(self.slot).lock().is_restored = true;
+        let mut log = node.replication.log(self.slot).lock();
+        let (owner, since, content) = (self.owner.number, log.position.epoch, log.state().content());
+        log.set_state(ReplicaState::Restored { owner, since, content, reported: NO_STREAM });
     }
 }
 
@@ -202,11 +204,13 @@ fn data_that_waits_for_a_partial_sync_counts_as_lacking_the_owners_writes() {
         scene.cluster.rejoin(&replica);
         // As in a new process, which cannot tell that it was declared down.
         *replica.replication.incarnation.lock() = None;
+        let data = RestoredData::Loaded(Marks::default());
+        replica.replication.log(slot).lock().set_state(ReplicaState::Kept { data, reported: NO_STREAM });
         replica.apply_state(&scene.cluster.state);
         assert!(replica.replication.is_being_restored(slot), "the data is kept");
-        assert_eq!(replica.replication.log(slot).lock().missed, Some(Missed::Writes));
+        assert_eq!(replica.replication.log(slot).lock().state().missed(), Some(Missed::Writes));
         scene.cluster.settle(&[slot]).await;
-        assert_eq!(replica.replication.log(slot).lock().missed, None);
+        assert_eq!(replica.replication.log(slot).lock().state().missed(), None);
     });
 }
 

@@ -40,6 +40,6 @@ fn a_replica_that_is_far_behind_learns_that_it_lacks_a_loaded_value() {
             yield_times(100).await;
         }
         assert_eq!(replica.store.count_in_slot(0, slot), 1);
-        assert!(replica.replication.log(slot).lock().skips_digests);
+        assert!(replica.replication.lacks_entries(slot));
     });
 }
