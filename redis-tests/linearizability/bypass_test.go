@@ -15,7 +15,7 @@ import (
 // finds that, because one relayed read makes all later reads at its port wait for a barrier.
 
 func TestBypassOutlivesTheNodeOfItsCommit(t *testing.T) {
-	atEachNode(t, func(s *stage, victim, _ *node) {
+	atEachNode(t, func(s *stage, victim, _ *portNode) {
 		// No read overlaps the write, so the readers need not share a port.
 		readers := s.warmReaders(func() port { return s.cluster.startSidecar(s.t, "reader", victim) })
 		defer s.cluster.postgres.holdFeed()()
@@ -34,10 +34,10 @@ func TestBypassOutlivesTheNodeOfItsCommit(t *testing.T) {
 func TestBypassReachesANodeThatWasStopped(t *testing.T) {
 	// Long enough for the reads to reach the sockets of the stopped node.
 	const headStart = 30 * time.Millisecond
-	atEachNode(t, func(s *stage, victim, other *node) {
+	atEachNode(t, func(s *stage, victim, other *portNode) {
 		readers := s.warmReaders(func() port { return victim.port })
 		defer s.cluster.postgres.holdFeed()()
-		must(s.t, victim.running.Process.Signal(syscall.SIGSTOP))
+		victim.signal(syscall.SIGSTOP)
 		resume := func() { _ = victim.running.Process.Signal(syscall.SIGCONT) }
 		defer resume()
 		s.writeAll(other.port)
@@ -47,7 +47,7 @@ func TestBypassReachesANodeThatWasStopped(t *testing.T) {
 }
 
 // atEachNode repeats a schedule, because the feed leader and the other nodes may behave differently.
-func atEachNode(t *testing.T, schedule func(s *stage, victim, other *node)) {
+func atEachNode(t *testing.T, schedule func(s *stage, victim, other *portNode)) {
 	c := startCluster(t, "--feed-down-ttl", "10m")
 	for number := range rounds(t) {
 		t.Run(fmt.Sprint("round_", number), func(t *testing.T) {

@@ -1,34 +1,28 @@
 package linearizability
 
 import (
-	"bufio"
-	"cmp"
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 )
 
-const nodeCount = 3
-
 // A cluster is three nodes in front of their own Postgres.
 type cluster struct {
 	t        *testing.T
 	postgres *postgres
-	nodes    []*node
+	nodes    []*portNode
 	// The ids of all registers so far are below this one.
 	nextRegister int
 }
 
-type node struct {
-	*process
+// A portNode is a node with a Postgres port.
+type portNode struct {
+	node
 	port
 	resp, http, peer string
 }
@@ -47,7 +41,7 @@ func startCluster(t *testing.T, flags ...string) *cluster {
 	c := &cluster{t: t, postgres: startPostgres(t)}
 	for range nodeCount {
 		own := port{sql: freePort(t), metrics: freePort(t)}
-		c.nodes = append(c.nodes, &node{port: own, resp: freePort(t), http: freePort(t), peer: freePort(t)})
+		c.nodes = append(c.nodes, &portNode{port: own, resp: freePort(t), http: freePort(t), peer: freePort(t)})
 	}
 	for number, n := range c.nodes {
 		args := []string{binary(t), "--bind", "127.0.0.1", "--port", n.resp, "--http-port", n.http,
@@ -63,6 +57,7 @@ func startCluster(t *testing.T, flags ...string) *cluster {
 			}
 		}
 		n.process = newProcess(t, fmt.Sprint("node-", number), append(args, flags...)...)
+		n.connectAdmin(loopback(n.resp))
 		n.start()
 	}
 	for _, n := range c.nodes {
@@ -73,7 +68,7 @@ func startCluster(t *testing.T, flags ...string) *cluster {
 }
 
 // startSidecar starts a sidecar that lives as long as t. It knows the given nodes, or all.
-func (c *cluster) startSidecar(t *testing.T, name string, nodes ...*node) port {
+func (c *cluster) startSidecar(t *testing.T, name string, nodes ...*portNode) port {
 	if nodes == nil {
 		nodes = c.nodes
 	}
@@ -104,7 +99,7 @@ func (c *cluster) awaitSettled() {
 
 func (c *cluster) setGuard(name string, isOn bool) {
 	for _, n := range c.nodes {
-		n.debug("GUARD " + name + map[bool]string{false: " 0", true: " 1"}[isOn])
+		n.setGuard(name, isOn)
 	}
 }
 
@@ -119,34 +114,12 @@ func (c *cluster) feed(action string) {
 }
 
 // awaitReady also lets reads wait a second for a barrier, so that a busy machine has hits.
-func (n *node) awaitReady() {
+func (n *portNode) awaitReady() {
 	eventually(n.t, "the node is ready", func() bool {
 		_, err := get(n.http, "/ready")
 		return err == nil
 	})
 	n.debug("LEARN-AT-FIRST-SIGHT")
-}
-
-func (n *node) debug(subcommand string) {
-	connection, err := net.Dial("tcp", loopback(n.resp))
-	must(n.t, err)
-	defer connection.Close()
-	fmt.Fprintf(connection, "DEBUG %s\r\n", subcommand)
-	if reply, err := bufio.NewReader(connection).ReadString('\n'); reply != "+OK\r\n" {
-		n.t.Fatalf("DEBUG %s: %q, %v", subcommand, reply, err)
-	}
-}
-
-// awaitSettled returns when all slots have their owners and replicas.
-func (n *node) awaitSettled() {
-	eventually(n.t, "the cluster has settled", func() bool {
-		connection, err := net.Dial("tcp", loopback(n.resp))
-		must(n.t, err)
-		defer connection.Close()
-		fmt.Fprint(connection, "INFO cluster\r\nQUIT\r\n")
-		info, _ := io.ReadAll(connection)
-		return strings.Contains(string(info), "cluster_settled:1")
-	})
 }
 
 func (p port) hasCache() bool {
@@ -190,10 +163,4 @@ func get(port, path string) (string, error) {
 		return "", fmt.Errorf("%s: %s", path, response.Status)
 	}
 	return string(body), err
-}
-
-func binary(t *testing.T) string {
-	path, err := filepath.Abs(cmp.Or(os.Getenv("FOREBAY_BIN"), "../../target/debug/forebay"))
-	must(t, err)
-	return path
 }

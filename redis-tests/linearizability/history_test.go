@@ -2,7 +2,6 @@ package linearizability
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -114,54 +113,10 @@ func (h *history) expect(t *testing.T, expected porcupine.CheckResult) {
 	operations := h.operations()
 	verdict := porcupine.CheckOperationsTimeout(model, operations, timeout)
 	t.Logf("%s: %d complete operations, %d indeterminate writes", verdict, len(h.complete), len(h.indeterminate))
-	if verdict == expected {
-		return
+	if verdict != expected {
+		t.Errorf("Porcupine's verdict is %s, and must be %s", verdict, expected)
+		report(t, model, operations, func(violation, other porcupine.Operation) bool {
+			return slices.Contains(other.Input.(access).registers, violation.Input.(access).registers[0])
+		})
 	}
-	t.Errorf("Porcupine's verdict is %s, and must be %s", verdict, expected)
-	_, info := porcupine.CheckOperationsVerbose(model, operations, timeout)
-	logFirstViolation(t, operations, info)
-	page, err := os.CreateTemp("", "forebay-history-*.html")
-	must(t, err)
-	defer page.Close()
-	must(t, porcupine.Visualize(model, info, page))
-	t.Logf("the whole history is in %s", page.Name())
-}
-
-// logFirstViolation prints the first operation that the longest linearization lacks, and the
-// last operations on its register.
-func logFirstViolation(t *testing.T, operations []porcupine.Operation, info porcupine.LinearizationInfo) {
-	const shown = 25
-	var longest []int
-	for _, partial := range slices.Concat(info.PartialLinearizations()...) {
-		if len(partial) > len(longest) {
-			longest = partial
-		}
-	}
-	isPlaced := make([]bool, len(operations))
-	for _, index := range longest {
-		isPlaced[index] = true
-	}
-	var first *porcupine.Operation
-	for index := range operations {
-		if !isPlaced[index] && (first == nil || operations[index].Return < first.Return) {
-			first = &operations[index]
-		}
-	}
-	if first == nil {
-		return
-	}
-	t.Logf("no place for %s", describe(*first))
-	related := slices.DeleteFunc(slices.Clone(operations), func(o porcupine.Operation) bool {
-		a := o.Input.(access)
-		return o.Call > first.Return || !slices.Contains(a.registers, first.Input.(access).registers[0])
-	})
-	slices.SortFunc(related, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
-	for _, operation := range related[max(0, len(related)-shown):] {
-		t.Log(describe(operation))
-	}
-}
-
-func describe(o porcupine.Operation) string {
-	return fmt.Sprintf("%v to %v, client %d: %s",
-		time.Duration(o.Call), time.Duration(o.Return), o.ClientId, model.DescribeOperation(o.Input, nil))
 }

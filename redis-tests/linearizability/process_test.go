@@ -34,11 +34,15 @@ type process struct {
 	log        string
 	credential *syscall.Credential
 	stopSignal syscall.Signal
-	running    *exec.Cmd
+	// Without a namespace, the process uses the network of the test.
+	namespace *namespace
+	running   *exec.Cmd
 }
 
 func newProcess(t *testing.T, name string, args ...string) *process {
-	p := &process{t: t, args: args, log: filepath.Join(t.TempDir(), name), stopSignal: syscall.SIGKILL}
+	directory, err := os.MkdirTemp(t.ArtifactDir(), name+"-")
+	must(t, err)
+	p := &process{t: t, args: args, log: filepath.Join(directory, "output"), stopSignal: syscall.SIGKILL}
 	t.Cleanup(func() {
 		p.stop()
 		if t.Failed() {
@@ -59,8 +63,12 @@ func (p *process) start() {
 	// A node reads its settings from these variables.
 	command.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "FOREBAY_") })
 	command.SysProcAttr = &syscall.SysProcAttr{Credential: p.credential, Pdeathsig: p.stopSignal}
-	must(p.t, command.Start())
+	must(p.t, p.namespace.do(command.Start))
 	p.running = command
+}
+
+func (p *process) signal(signal syscall.Signal) {
+	must(p.t, p.running.Process.Signal(signal))
 }
 
 func (p *process) stop() {
