@@ -163,6 +163,8 @@ pub struct ReplicationCounts {
     pub slots_sent: AtomicU64,
     /// Partial syncs that were sent.
     pub caught_up: AtomicU64,
+    /// Requests for a partial sync that got a full one instead.
+    pub failed_catch_ups: AtomicU64,
     /// The parts in which full syncs were sent.
     pub sync_steps: AtomicU64,
     /// Records that the replicas on this node have applied.

@@ -14,5 +14,6 @@ mod pubsub;
 mod replica_reads;
 mod scripts;
 mod streams;
+mod sync_counters;
 mod transactions;
 mod undeclared_keys;

@@ -114,6 +114,11 @@ impl Backlog {
         bytes
     }
 
+    /// The most [`Self::bytes`]. This node's own effects have one half.
+    pub fn limit(&self) -> usize {
+        2 * self.limit_of(&self.own, budget::BACKLOG)
+    }
+
     /// The records of the slot with the sequence numbers from `after + 1` to `through`, the latest first.
     /// `last` must be the last of them. `None` if any is missing.
     pub(super) fn effects(&self, slot: u16, mut last: Address, after: u64, through: u64) -> Option<Vec<Vec<u8>>> {

@@ -49,7 +49,10 @@ impl Replication {
                 self.counts.caught_up.fetch_add(1, Relaxed);
                 log.send_missed(slot, peer.number, records);
             }
-            None => peer.request_sync(slot),
+            None => {
+                self.counts.failed_catch_ups.fetch_add(1, Relaxed);
+                peer.request_sync(slot);
+            }
         }
     }
 

@@ -99,9 +99,16 @@ pub(super) fn replication(report: &mut Report<'_>) {
     report.field("master_failover_state", "no-failover");
     report.field("master_replid", &report.node.identity.run_id);
     report.field("master_replid2", "0".repeat(40));
-    report.fields([("master_repl_offset", offset), ("second_repl_offset", -1), ("repl_backlog_active", 0)]);
-    report.field("repl_backlog_size", 1 << 20);
-    report.zeros(&["repl_backlog_first_byte_offset", "repl_backlog_histlen"]);
+    report.fields([("master_repl_offset", offset), ("second_repl_offset", -1)]);
+    let backlog = report.node.member().map(|member| &member.replication.backlog);
+    // A node without a cluster has no backlog, and shows Redis' default size.
+    let (bytes, limit) = backlog.map_or((0, 1 << 20), |backlog| (backlog.bytes(), backlog.limit()));
+    report.field("repl_backlog_active", u8::from(bytes > 0));
+    report.fields([
+        ("repl_backlog_size", limit),
+        ("repl_backlog_first_byte_offset", 0),
+        ("repl_backlog_histlen", bytes),
+    ]);
 }
 
 fn as_master(report: &mut Report<'_>, replicas: &[(String, u16)], offset: i64) {

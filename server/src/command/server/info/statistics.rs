@@ -24,7 +24,7 @@ pub(super) fn stats(report: &mut Report<'_>) {
     let syncs = node.member().map(|member| member.replication.counts());
     report.field("sync_full", syncs.map_or(0, |counts| counts.slots_sent.load(Relaxed)));
     report.field("sync_partial_ok", syncs.map_or(0, |counts| counts.caught_up.load(Relaxed)));
-    report.field("sync_partial_err", 0);
+    report.field("sync_partial_err", syncs.map_or(0, |counts| counts.failed_catch_ups.load(Relaxed)));
     report.field("expired_subkeys", store.expired_fields);
     report.field("expired_keys", store.expired);
     report.field("expired_stale_perc", "0.00");

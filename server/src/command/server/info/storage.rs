@@ -29,12 +29,8 @@ pub(super) fn memory(report: &mut Report<'_>) {
     report.bytes("maxmemory", limit);
     report.field("maxmemory_policy", node.reported_policy().as_str());
     fragmentation(report, used, resident);
-    report.zeros(&[
-        "mem_not_counted_for_evict",
-        "mem_replication_backlog",
-        "mem_total_replication_buffers",
-        "mem_clients_slaves",
-    ]);
+    report.field("mem_not_counted_for_evict", 0);
+    replication_buffers(report, node);
     report.field("mem_clients_normal", clients);
     report.field("mem_cluster_links", 0);
     report.field("mem_aof_buffer", report.node.snapshots.active_log().map_or(0, |log| log.status().queued));
@@ -42,6 +38,14 @@ pub(super) fn memory(report: &mut Report<'_>) {
     report.field("active_defrag_running", u8::from(node.upkeep.compactions.running()));
     report.field("lazyfree_pending_objects", node.reclaimer.pending());
     report.field("lazyfreed_objects", node.reclaimer.reclaimed());
+}
+
+fn replication_buffers(report: &mut Report<'_>, node: &Node) {
+    let replication = node.member().map(|member| &member.replication);
+    let (backlog, queued) = replication.map_or((0, 0), |it| (it.backlog.bytes(), it.queued_bytes()));
+    report.field("mem_replication_backlog", backlog);
+    report.field("mem_total_replication_buffers", backlog + queued);
+    report.field("mem_clients_slaves", queued);
 }
 
 /// Scripts and functions share their interpreters, which count as those of scripts.
