@@ -78,7 +78,7 @@ pub use self::recovery::{SAVED_GROUPS, Succession, discard_log};
 pub use self::service::{MembershipHandler, Status};
 pub use self::simulated::SimulatedLeader;
 pub use self::summary::{groups_of_log, id_of_log, log_has_other_members};
-pub use self::timing::{NODE_TIMEOUT, Timing};
+pub use self::timing::Timing;
 pub use self::watching::Watcher;
 
 /// The configuration of a node's membership.
@@ -105,7 +105,7 @@ pub struct MembershipConfig {
     pub succession: Option<Succession>,
     pub access: Access,
     pub timing: Timing,
-    /// Stretches `timing`, as soon as the node has announced it as [`NODE_TIMEOUT`].
+    /// Stretches `timing`, as soon as the node has [announced](ClusterState::announced) it.
     pub node_timeout: Duration,
     pub origin: Option<Arc<dyn OriginCheck>>,
 }

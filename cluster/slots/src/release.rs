@@ -40,6 +40,8 @@ pub mod levels {
     /// A group without `read_only` refuses the writes that would hide a row. Earlier releases drop
     /// `read_only = false` from the groups that they store, so no group can opt out before.
     pub const READ_ONLY_ROWS: Release = Release::new(0, 16);
+    /// The removal of a member deletes its whole record.
+    pub const WHOLE_REMOVAL: Release = Release::new(0, 16);
 }
 
 impl Release {

@@ -10,17 +10,21 @@
 //! target names for a slot is first listed as syncing, and the owner sends it the slot's contents.
 //! Then it becomes a replica, and the owner may hand the slot over to it.
 
+mod announcement;
 mod apply;
 mod change;
+mod claim;
 mod current_disks;
 mod facts;
 mod fixed_point;
+mod journals;
 mod kept_copies;
 mod level;
 mod logs;
 mod min_acks;
 mod moves;
 mod placement;
+mod records;
 mod removal;
 mod settings;
 mod settle;
@@ -35,7 +39,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::per_slot::PerSlot;
 use crate::slots::{MAX_COPIES, NodeNumber, SlotTable};
@@ -43,14 +47,15 @@ use crate::steps;
 use crate::topology::{NodeId, address};
 use fixed_point::FixedPoint;
 
+pub use announcement::{Announcement, Setting, UNSET};
 pub use apply::{MAX_MEMBERS, MAX_WEIGHT, SUPPORTED_MEMBERS};
 pub use change::{Applied, Refusal, StateChange};
 pub use facts::Facts;
+pub use journals::JournalReport;
 pub use kept_copies::{KeptCopy, Losses};
-pub use logs::{APPEND_ONLY, MIN_ACKS};
 pub use min_acks::MinAcks;
 pub use placement::Placement;
-pub use removal::SEEN_LOSSES;
+pub use records::{MemberRecord, MemberRecords};
 pub use slot_set::SlotSet;
 pub use snapshots::SnapshotMark;
 pub use subject::{Fact, Subject};
@@ -163,6 +168,7 @@ pub struct GroupsText {
 /// The state of the cluster. A clone and its original share their memory, and a change copies only
 /// the part that it alters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct ClusterState {
     cluster: ClusterId,
     epoch: u64,
@@ -177,6 +183,8 @@ pub struct ClusterState {
     groups: Option<GroupsText>,
     facts: Arc<Facts>,
     feed_leader: Option<NodeNumber>,
+    #[serde(skip)]
+    records: Arc<MemberRecords>,
     #[serde(skip)]
     fixed_point: FixedPoint,
 }
@@ -197,6 +205,7 @@ impl ClusterState {
             groups: None,
             facts: Arc::default(),
             feed_leader: None,
+            records: Arc::default(),
             fixed_point: FixedPoint::default(),
         }
     }
@@ -319,6 +328,21 @@ impl ClusterState {
 
     fn is_up(&self, number: NodeNumber) -> bool {
         self.member(number).is_some_and(|member| member.status == MemberStatus::Up)
+    }
+}
+
+impl Serialize for ClusterState {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        ClusterState::serialize(self, serializer)
+    }
+}
+
+/// `remote = "Self"` derives the inherent function that reads the stored fields.
+impl<'de> Deserialize<'de> for ClusterState {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ClusterState, D::Error> {
+        let mut state = ClusterState::deserialize(deserializer)?;
+        state.read_all_facts();
+        Ok(state)
     }
 }
 

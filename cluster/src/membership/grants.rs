@@ -430,14 +430,10 @@ mod tests {
     #[test]
     fn the_leader_waits_by_the_longest_timeout_and_counts_anew_when_it_falls() {
         let mut scene = Scene::new();
-        for (timeout, silence) in [("5000ms", 4_900), ("1100ms", 1_000)] {
-            let settings = vec![(super::super::NODE_TIMEOUT.to_owned(), timeout.to_owned())];
-            scene.state.apply(StateChange::Describe {
-                number: NodeNumber(1),
-                incarnation: FIRST,
-                settings,
-                groups: None,
-            });
+        for (timeout, silence) in [(5_000, 4_900), (1_100, 1_000)] {
+            let node_timeout = Some(Duration::from_millis(timeout));
+            let announcement = crate::state::Announcement { node_timeout, ..Default::default() };
+            scene.state.apply(StateChange::announce(NodeNumber(1), FIRST, &announcement));
             scene.pass(Duration::from_millis(silence));
             assert_eq!(scene.grants.newly_silent(&scene.state, scene.now), []);
         }

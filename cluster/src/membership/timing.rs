@@ -7,9 +7,6 @@ use std::time::Duration;
 use crate::slots::NodeNumber;
 use crate::state::ClusterState;
 
-/// The setting by which a member announces its [`Timing::down_after`], such as `1100ms`.
-pub const NODE_TIMEOUT: &str = "node-timeout";
-
 /// The time limits of a cluster. `--node-timeout` [stretches](Self::stretched) them.
 ///
 /// The leader sends a heartbeat every 100 ms. openraft sends heartbeats from tasks
@@ -131,10 +128,9 @@ impl Timing {
     }
 }
 
-/// A member's [`NODE_TIMEOUT`], or zero.
+/// The [`Timing::down_after`] that a member has announced, or zero.
 pub(super) fn announced(state: &ClusterState, number: NodeNumber) -> Duration {
-    let millis = state.setting(number, NODE_TIMEOUT).and_then(|text| text.strip_suffix("ms")?.parse::<u32>().ok());
-    Duration::from_millis(millis.unwrap_or_default().into())
+    state.announced(number).node_timeout.unwrap_or_default()
 }
 
 #[cfg(test)]

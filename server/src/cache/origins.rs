@@ -13,7 +13,6 @@ use tracing::{error, info};
 
 use super::Cache;
 use crate::core::member::LocalMember;
-use crate::core::member::settings::{ORIGIN, UNSET};
 
 /// The pause after a difference, or after a comparison without a result. The latter doubles.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -83,7 +82,7 @@ fn next_member(here: &LocalMember) -> Option<(String, u64)> {
     let others = state
         .members()
         .filter(|it| it.number != own && (it.status == MemberStatus::Up || differs && it.may_store_slots()));
-    let able = others.filter(|it| state.setting(it.number, ORIGIN) != Some(UNSET));
+    let able = others.filter(|it| state.announced(it.number).has_origin != Some(false));
     let next = able.min_by_key(|member| (member.number < own, member.number))?;
     Some((next.description.peer_address(), next.since_epoch))
 }

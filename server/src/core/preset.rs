@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::Core;
 use super::identity::Preset;
 use super::member::Cluster;
-use super::member::settings::PRESET;
 
 impl Core {
     /// True if the open port answers as a server without cluster mode.
@@ -48,5 +47,5 @@ pub fn members_with_preset(state: &ClusterState) -> impl Iterator<Item = &Member
     state
         .members()
         .filter(runs)
-        .filter(|member| state.setting(member.number, PRESET) == Some(Preset::SingleServer.name()))
+        .filter(|member| state.announced(member.number).preset.as_deref() == Some(Preset::SingleServer.name()))
 }

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use super::claim::Claim;
 use super::{
-    APPEND_ONLY, Applied, ClusterState, Description, Fact, FixedPoint, GroupsText, Incarnation, MIN_ACKS, Member,
-    MemberStatus, Placement, Position, Refusal, Slot, SlotSet, StateChange, Subject,
+    Applied, ClusterState, Description, Fact, FixedPoint, GroupsText, Incarnation, Member, MemberStatus, Placement,
+    Position, Refusal, Setting, Slot, SlotSet, StateChange,
 };
 use crate::assignment::{AssignableNode, assign, assign_together};
 use crate::release::levels;
@@ -42,7 +43,9 @@ impl ClusterState {
         if self.placement() != placement {
             self.rebalance();
         }
-        if effect != Ok(true) {
+        if effect == Ok(true) {
+            self.delete_records_of_non_members();
+        } else {
             self.epoch -= 1;
         }
         let epoch = self.epoch;
@@ -72,12 +75,14 @@ impl ClusterState {
             }
             StateChange::Rebalance => Ok(self.rebalance()),
             StateChange::SetGroups { text, over } => self.set_groups(text, over),
-            StateChange::Record { invalidated, facts } => self.record(invalidated, facts),
+            StateChange::Record { invalidated, facts } => self.record_facts(invalidated, facts),
             StateChange::SetFeedLeader { number } => self.set_feed_leader(number),
             StateChange::GiveUp { number, incarnation } => self.give_up(number, incarnation),
             StateChange::Describe { number, incarnation, settings, groups } => {
                 self.expect_incarnation(number, incarnation)?;
-                let is_about_logs = settings.iter().any(|(name, _)| [APPEND_ONLY, MIN_ACKS].contains(&name.as_str()));
+                let is_about_logs = settings
+                    .iter()
+                    .any(|(name, _)| matches!(Setting::named(name), Some(Setting::AppendOnly | Setting::MinAcks)));
                 let has_effect = self.describe(number, settings, groups)?;
                 if has_effect && is_about_logs && self.level() >= levels::APPEND_ONLY_LOG {
                     self.settle();
@@ -105,8 +110,11 @@ impl ClusterState {
         };
         let (number, status, since_epoch) = (NodeNumber(next), MemberStatus::Up, self.epoch);
         self.last_number = next;
+        // Below the level 0.16, the id of a removed member can still have a mark.
+        let mark = Claim::SnapshotMark(description.id.as_str()).to_string();
         Arc::make_mut(&mut self.members)
             .insert(number, Member { number, incarnation, description, status, since_epoch });
+        self.read_facts(&[mark]);
         self.assign_and_settle();
         Ok(true)
     }
@@ -228,8 +236,9 @@ impl ClusterState {
                 return Err(Refusal::HoldsSlots(number));
             }
         }
-        self.stop_waiting_for(number);
-        self.forget_settings(number);
+        // Members below the level 0.16 keep these two claims. From that level on, the end of `apply`
+        // deletes them.
+        self.delete_claims(number, |claim| !matches!(claim, Claim::CurrentDisk(_) | Claim::JournalReport(_)));
         Arc::make_mut(&mut self.members).remove(&number);
         self.feed_leader = self.feed_leader.filter(|leader| *leader != number);
         self.assign_and_settle();
@@ -368,13 +377,14 @@ impl ClusterState {
         Ok(true)
     }
 
-    fn record(&mut self, groups: Vec<String>, facts: Vec<Fact>) -> Effect {
+    fn record_facts(&mut self, groups: Vec<String>, facts: Vec<Fact>) -> Effect {
         if groups.is_empty() && facts.is_empty() {
             return Ok(false);
         }
-        let marks_snapshots = facts.iter().any(|fact| fact.is_about(Subject::SnapshotMark));
+        let names: Vec<String> = facts.iter().map(|fact| fact.name.clone()).collect();
         Arc::make_mut(&mut self.facts).add(groups, facts)?;
-        if marks_snapshots {
+        self.read_facts(&names);
+        if names.iter().any(|name| matches!(Claim::named(name), Some(Claim::SnapshotMark(_)))) {
             self.settle();
         }
         Ok(true)

@@ -8,9 +8,8 @@
 //! 2. The disk stays current until the slot accepts writes again.
 //! 3. The highest position wins, so the slot loses nothing if any current disk reports data.
 
-use std::sync::Arc;
-
-use super::{ClusterState, Slot, SlotSet, Subject};
+use super::claim::Claim;
+use super::{ClusterState, Slot, SlotSet};
 use crate::release::levels;
 use crate::slots::NodeNumber;
 
@@ -35,9 +34,7 @@ impl ClusterState {
     pub(super) fn note_current_disk(&mut self, number: NodeNumber, mut held: SlotSet) {
         if self.level() >= levels::APPEND_ONLY_LOG && self.member(number).is_some_and(|member| self.is_awaited(member))
         {
-            held.extend(
-                self.stored_disks().iter().filter(|(member, _)| *member == number).flat_map(|(_, it)| it.iter()),
-            );
+            held.extend(self.record(number).current_disk.iter().flat_map(SlotSet::iter));
             self.store_disk(number, &held);
         }
     }
@@ -50,9 +47,8 @@ impl ClusterState {
     }
 
     fn stored_disks(&self) -> Vec<(NodeNumber, SlotSet)> {
-        let parse =
-            |(number, slots): (&str, &str)| Some((NodeNumber(number.parse().ok()?), SlotSet::from_text(slots)?));
-        self.facts.items(Subject::CurrentDisk).filter_map(parse).collect()
+        let records = self.records.by_number.iter();
+        records.filter_map(|(number, record)| Some((*number, record.current_disk.clone()?))).collect()
     }
 
     /// Stores those of the slots that accept no writes.
@@ -60,11 +56,6 @@ impl ClusterState {
         let min_acks = self.logged_acks();
         let refuses_writes = |slot: &Slot| slot.owner.is_none() || slot.holders().count() < min_acks;
         let slots: SlotSet = slots.iter().filter(|slot| refuses_writes(self.slot(*slot))).collect();
-        let stored = Arc::make_mut(&mut self.facts);
-        if slots.is_empty() {
-            stored.remove(Subject::CurrentDisk, number)
-        } else {
-            stored.insert(Subject::CurrentDisk.fact_about(number, slots.to_text()))
-        }
+        self.store_slots(Claim::CurrentDisk(number), &slots);
     }
 }

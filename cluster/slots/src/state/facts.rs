@@ -9,6 +9,8 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
+use super::claim::Claim;
+use super::subject::InSuccessor;
 use super::{Fact, Refusal, StateChange, Subject};
 
 /// The largest number of groups with a counter.
@@ -46,7 +48,16 @@ impl Facts {
 
     /// Each item of the subject, with its text.
     pub fn items(&self, subject: Subject) -> impl Iterator<Item = (&str, &str)> {
-        self.with_prefix(subject.prefix()).filter(move |(item, _)| subject.has_item(item))
+        debug_assert_ne!(subject, Subject::Checkpoint, "checkpoints have no prefix");
+        self.with_prefix(subject.prefix())
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.texts.keys().map(String::as_str)
+    }
+
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.texts.get(name).map(String::as_str)
     }
 
     pub(super) fn has(&self, fact: &Fact) -> bool {
@@ -73,9 +84,7 @@ impl Facts {
     /// The facts for a cluster that succeeds this one. Versions begin again there, and nothing
     /// about this cluster's members or epochs applies.
     pub fn for_successor(&self) -> impl Iterator<Item = Fact> {
-        let of_members = [Subject::SnapshotMark, Subject::KeptCopy, Subject::Setting, Subject::JournalReport];
-        let kept =
-            self.texts.iter().filter(move |(name, _)| !of_members.iter().any(|it| name.starts_with(it.prefix())));
+        let kept = self.texts.iter().filter(|(name, _)| is_kept_in_successor(name));
         kept.map(|(name, text)| Fact {
             name: name.clone(),
             text: if name.starts_with(VERSIONED) { format!("1 {}", split_version(text).1) } else { text.clone() },
@@ -90,7 +99,7 @@ impl Facts {
     }
 
     /// The facts whose names begin with `prefix`, each with the rest of its name.
-    pub(super) fn with_prefix<'i>(&'i self, prefix: &str) -> impl Iterator<Item = (&'i str, &'i str)> {
+    fn with_prefix<'i>(&'i self, prefix: &str) -> impl Iterator<Item = (&'i str, &'i str)> {
         let from = self.texts.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         from.map_while(move |(name, text)| Some((name.strip_prefix(prefix)?, text.as_str())))
     }
@@ -99,12 +108,8 @@ impl Facts {
         self.texts.insert(name, text);
     }
 
-    pub(super) fn remove_with_prefix(&mut self, prefix: &str) {
-        self.texts.retain(|name, _| !name.starts_with(prefix));
-    }
-
-    pub(super) fn remove(&mut self, subject: Subject, item: impl Display) {
-        self.texts.remove(&subject.name(item));
+    pub(super) fn remove(&mut self, name: &str) {
+        self.texts.remove(name);
     }
 
     fn count_with(&self, groups: &[String]) -> usize {
@@ -157,6 +162,12 @@ impl StateChange {
     }
 }
 
+fn is_kept_in_successor(name: &str) -> bool {
+    let drops =
+        |subject: &Subject| subject.in_successor() == InSuccessor::Dropped && name.starts_with(subject.prefix());
+    Claim::named(name).is_none() && !Subject::ALL.iter().any(drops)
+}
+
 fn split_version(fact: &str) -> (u64, &str) {
     fact.split_once(' ').and_then(|(version, text)| Some((version.parse().ok()?, text))).unwrap_or_default()
 }
@@ -167,35 +178,12 @@ mod tests {
 
     #[test]
     fn the_items_of_a_subject_include_no_fact_of_another_one() {
-        use Subject::*;
-        let with_items =
-            [Rules, HeldTable, LearnedQuery, JournalReport, Level, SnapshotMark, KeptCopy, CurrentDisk, Setting];
-        let single = [
-            Unfollowed,
-            FeedChoices,
-            Suspended,
-            FollowedServer,
-            FormerServer,
-            Timelines,
-            FeedRequest,
-            FeedReport,
-            Tables,
-            Excluded,
-            GroupHistory,
-            ForgottenGroups,
-            KeyspaceEvents,
-            Users,
-            Functions,
-            Placement,
-            Losses,
-            GroupsFile,
-        ];
         let mut facts = Facts::default();
-        single.into_iter().for_each(|subject| facts.insert(subject.fact("other")));
-        with_items.into_iter().for_each(|subject| facts.insert(subject.fact_about("1/2", subject.prefix())));
-        facts.insert(Checkpoint.fact_about("wal", "other"));
-        for subject in with_items {
-            assert_eq!(Vec::from_iter(facts.items(subject)), [("1/2", subject.prefix())]);
+        for subject in Subject::ALL {
+            facts.insert(subject.fact_about("1/2", subject.prefix()));
+        }
+        for subject in Subject::ALL.iter().filter(|subject| **subject != Subject::Checkpoint) {
+            assert_eq!(Vec::from_iter(facts.items(*subject)), [("1/2", subject.prefix())]);
         }
     }
 

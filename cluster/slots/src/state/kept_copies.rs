@@ -10,10 +10,9 @@
 //! 4. The whole copy ends when its process is known to have ended, or when it is given up: after a
 //!    time limit, or by an operator.
 //!
-//! The copies are facts, which only clusters at the level 0.11 store.
+//! Only clusters at the level 0.11 store copies.
 
-use std::sync::Arc;
-
+use super::claim::Claim;
 use super::current_disks::CurrentDisks;
 use super::logs::AwaitedLogs;
 use super::{ClusterState, Member, Slot, SlotSet, Subject};
@@ -57,11 +56,7 @@ impl ClusterState {
 
     /// The slots whose data the member must keep, although it has no role in them.
     pub fn kept_by(&self, number: NodeNumber) -> SlotSet {
-        let mut slots = SlotSet::new();
-        for copy in self.copies_of(|member| member.number == number) {
-            slots.extend(copy.slots.iter());
-        }
-        slots
+        self.record(number).kept_copies.values().flat_map(SlotSet::iter).collect()
     }
 
     /// The slots that wait for this member's memory or snapshot.
@@ -91,7 +86,7 @@ impl ClusterState {
     pub(super) fn count_loss(&mut self, slots: u64) {
         if slots > 0 && self.members.len() > 1 && self.level() >= levels::LAST_COPY_WAIT {
             let text = format!("{} {slots} {}", self.losses().total + slots, self.epoch);
-            Arc::make_mut(&mut self.facts).insert(Subject::Losses.fact(text));
+            self.store(Subject::Losses.fact(text));
         }
     }
 
@@ -106,12 +101,7 @@ impl ClusterState {
 
     /// Returns true if the member had a copy.
     pub(super) fn forget_copies(&mut self, number: NodeNumber) -> bool {
-        let prefix = Subject::KeptCopy.name(format_args!("{number}/"));
-        let has_copy = self.facts.with_prefix(&prefix).next().is_some();
-        if has_copy {
-            Arc::make_mut(&mut self.facts).remove_with_prefix(&prefix);
-        }
-        has_copy
+        self.delete_claims(number, |claim| matches!(claim, Claim::KeptCopy(..)))
     }
 
     /// Removes the slots that have owners from the copies of members that have returned.
@@ -123,21 +113,18 @@ impl ClusterState {
     }
 
     fn copies_of(&self, is_wanted: impl Fn(&Member) -> bool) -> impl Iterator<Item = KeptCopy> {
-        self.facts.items(Subject::KeptCopy).filter_map(move |(name, slots)| {
-            let (number, epoch) = name.split_once('/')?;
-            let member = self.member(NodeNumber(number.parse().ok()?)).filter(|member| is_wanted(member))?;
-            let (has_returned, member) = (member.may_store_slots(), member.number);
-            Some(KeptCopy { member, has_returned, epoch: epoch.parse().ok()?, slots: SlotSet::from_text(slots)? })
+        self.members().filter(move |member| is_wanted(member)).flat_map(move |member| {
+            self.record(member.number).kept_copies.iter().map(move |(epoch, slots)| KeptCopy {
+                member: member.number,
+                epoch: *epoch,
+                has_returned: member.may_store_slots(),
+                slots: slots.clone(),
+            })
         })
     }
 
     fn store_copy(&mut self, KeptCopy { member, epoch, slots, .. }: &KeptCopy) {
-        let (name, stored) = (format!("{member}/{epoch}"), Arc::make_mut(&mut self.facts));
-        if slots.is_empty() {
-            stored.remove(Subject::KeptCopy, name)
-        } else {
-            stored.insert(Subject::KeptCopy.fact_about(name, slots.to_text()))
-        }
+        self.store_slots(Claim::KeptCopy(*member, *epoch), slots);
     }
 }
 

@@ -14,10 +14,6 @@ use super::{ClusterState, Member, Slot};
 use crate::release::levels;
 use crate::slots::NodeNumber;
 
-/// The names of two settings that members announce.
-pub const APPEND_ONLY: &str = "appendonly";
-pub const MIN_ACKS: &str = "min-acks";
-
 #[derive(Default)]
 pub(super) struct AwaitedLogs {
     pub(super) members: Vec<NodeNumber>,
@@ -36,13 +32,12 @@ impl AwaitedLogs {
 impl ClusterState {
     /// The number of append-only logs that have each acknowledged write. 1 if the members have no logs.
     pub(super) fn logged_acks(&self) -> usize {
-        let settings =
-            self.members_with_logs().filter_map(|member| self.setting(member.number, MIN_ACKS)?.parse().ok());
-        settings.min().unwrap_or(1_usize).min(self.wanted_copies())
+        let settings = self.members_with_logs().filter_map(|member| self.announced(member.number).min_acks);
+        settings.min().unwrap_or(1).min(self.wanted_copies())
     }
 
     fn members_with_logs(&self) -> impl Iterator<Item = &Member> {
-        let has_log = |member: &&Member| self.setting(member.number, APPEND_ONLY) == Some("yes");
+        let has_log = |member: &&Member| self.announced(member.number).append_only == Some(true);
         self.members().filter(has_log).filter(|member| self.is_awaited(member))
     }
 

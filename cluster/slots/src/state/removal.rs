@@ -12,12 +12,11 @@
 //! 5. A cluster counts losses only at a level at which members announce settings. So in a cluster that
 //!    began below that level, a member that has announced none is never spare.
 
-use super::{ClusterState, MIN_ACKS, Member, MemberStatus, Slot, SnapshotMark};
+use std::time::Duration;
+
+use super::{ClusterState, Member, MemberRecord, MemberStatus, Slot, SnapshotMark};
 use crate::release::Release;
 use crate::slots::NodeNumber;
-
-/// The setting by which a member announces the cluster's count of lost slots.
-pub const SEEN_LOSSES: &str = "seen-losses";
 
 impl ClusterState {
     /// True if the member stores nothing, and the cluster has all its copies without it.
@@ -31,13 +30,18 @@ impl ClusterState {
 
     /// True if the member is away, and its disk or memory may have data that the cluster has lost.
     pub fn may_have_lost_data(&self, member: &Member) -> bool {
-        let seen = self.setting(member.number, SEEN_LOSSES).and_then(|count| count.parse().ok()).unwrap_or(0);
+        let MemberRecord { announced, snapshot, .. } = self.record(member.number);
         // A member of an earlier release may have served at a level that counts no losses.
-        let is_uncounted = self.setting(member.number, MIN_ACKS).is_none() && member.release() <= Release::OLDEST_PEER;
+        let is_uncounted = announced.min_acks.is_none() && member.release() <= Release::OLDEST_PEER;
         is_away(member)
             && (is_uncounted
-                || seen < self.losses().total
-                || self.snapshot_mark(&member.description.id) == SnapshotMark::GivenUp)
+                || announced.seen_losses.unwrap_or(0) < self.losses().total
+                || *snapshot == SnapshotMark::GivenUp)
+    }
+
+    /// True if a leader may declare a member lost within seconds, because it has `--remove-after 0s`.
+    pub fn replaces_members_at_once(&self) -> bool {
+        self.members().any(|member| self.announced(member.number).remove_after == Some(Some(Duration::ZERO)))
     }
 
     /// True if enough other members are up to store all copies.

@@ -5,15 +5,17 @@
 //! awaited members or [kept copies](super::kept_copies), a lost slot is served again at once, and is
 //! empty.
 
-use super::{ClusterState, Member, Slot, StateChange, Subject};
+use super::claim::Claim;
+use super::{ClusterState, Member, Slot, StateChange};
 use crate::slots::NodeNumber;
 use crate::steps;
 use crate::topology::NodeId;
 
 /// The cluster's view of a member's snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SnapshotMark {
     /// The member saves no snapshots.
+    #[default]
     None,
     /// Lost slots wait for the member.
     Awaited,
@@ -29,14 +31,19 @@ impl SnapshotMark {
             SnapshotMark::GivenUp => "given up",
         }
     }
+
+    pub(super) fn from_text(text: &str) -> SnapshotMark {
+        [SnapshotMark::Awaited, SnapshotMark::GivenUp]
+            .into_iter()
+            .find(|mark| mark.as_str() == text)
+            .unwrap_or_default()
+    }
 }
 
 impl ClusterState {
-    /// The mark that [`StateChange::mark_snapshot`] has stored for a node.
+    /// The mark that [`StateChange::mark_snapshot`] has stored for the member with this id.
     pub fn snapshot_mark(&self, id: &NodeId) -> SnapshotMark {
-        let stored = self.facts.about(Subject::SnapshotMark, id);
-        let marks = [SnapshotMark::Awaited, SnapshotMark::GivenUp];
-        marks.into_iter().find(|mark| stored == Some(mark.as_str())).unwrap_or(SnapshotMark::None)
+        self.member_by_id(id).map(|member| self.record(member.number).snapshot).unwrap_or_default()
     }
 
     /// The members that lost slots wait for.
@@ -56,14 +63,13 @@ impl ClusterState {
 
     pub(super) fn is_awaited(&self, member: &Member) -> bool {
         steps::count();
-        self.snapshot_mark(&member.description.id) == SnapshotMark::Awaited
+        self.record(member.number).snapshot == SnapshotMark::Awaited
     }
 
-    /// Ends the wait for a member that was drained or is being removed. True if it had a mark.
+    /// Ends the wait for a member that was drained. True if it had a mark.
     pub(super) fn unmark_snapshot(&mut self, number: NodeNumber) -> bool {
         let id = self.member(number).map(|member| member.description.id.clone());
-        let stored = id.filter(|id| self.facts.about(Subject::SnapshotMark, id).is_some());
-        stored.map(|id| std::sync::Arc::make_mut(&mut self.facts).remove(Subject::SnapshotMark, id)).is_some()
+        id.is_some_and(|id| self.delete(Claim::SnapshotMark(id.as_str())))
     }
 }
 
@@ -77,6 +83,6 @@ impl Slot {
 impl StateChange {
     /// Stores the mark of a node's snapshot.
     pub fn mark_snapshot(id: &NodeId, mark: SnapshotMark) -> StateChange {
-        StateChange::record([Subject::SnapshotMark.fact_about(id, mark.as_str())])
+        StateChange::record([Claim::SnapshotMark(id.as_str()).fact(mark.as_str())])
     }
 }

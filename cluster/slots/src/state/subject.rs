@@ -1,66 +1,92 @@
-//! The subjects on which a cluster agrees besides its members, slots and groups. A new subject
-//! needs no new format, because nodes store facts that they do not know.
+//! The subjects on which a cluster agrees besides its members, their [records](super::records),
+//! its slots and its groups. A new subject needs no new format, because nodes store facts that they
+//! do not know.
 
 use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 
-/// The meaning of a [`Fact`]. Some subjects have one fact, and others one for each *item*.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject {
+/// What becomes of a fact when `forebay cluster recover` forms a new cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum InSuccessor {
+    Kept,
+    /// The fact is about this cluster's members or epochs.
+    Dropped,
+}
+
+/// Declares each subject once. The prefixes are in Raft logs, so they never change.
+macro_rules! subjects {
+    ($($(#[$doc:meta])* $variant:ident = $prefix:literal, $in_successor:ident;)*) => {
+        /// The meaning of a [`Fact`]. Some subjects have one fact, and others one for each *item*.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Subject {
+            $($(#[$doc])* $variant,)*
+        }
+
+        impl Subject {
+            pub(super) const ALL: &[Subject] = &[$(Subject::$variant,)*];
+
+            pub(super) fn prefix(self) -> &'static str {
+                match self {
+                    $(Subject::$variant => $prefix,)*
+                }
+            }
+
+            pub(super) fn in_successor(self) -> InSuccessor {
+                match self {
+                    $(Subject::$variant => InSuccessor::$in_successor,)*
+                }
+            }
+        }
+    };
+}
+
+subjects! {
     /// For each change feed: a text by which another node can continue to read it.
-    Checkpoint,
+    Checkpoint = "", Kept;
     /// For each change feed: the rules that it has derived.
-    Rules,
+    Rules = "rules of ", Kept;
     /// The groups whose changes no feed reports.
-    Unfollowed,
+    Unfollowed = "unfollowed", Kept;
     /// The feeds that the feed leader has chosen for the groups that name none.
-    FeedChoices,
+    FeedChoices = "feed choices", Kept;
     /// The groups that cache nothing for the sake of `FOREBAY.SYNC`.
-    Suspended,
+    Suspended = "suspended", Kept;
     /// The database server that the feed leader reaches.
-    FollowedServer,
+    FollowedServer = "followed server", Kept;
     /// The one before it, which a restarted node must avoid, too.
-    FormerServer,
+    FormerServer = "former server", Kept;
     /// The latest timeline of the database that a node has seen.
-    Timelines,
+    Timelines = "timelines", Kept;
     /// The last `forebay feed pause` or `forebay feed resume`.
-    FeedRequest,
+    FeedRequest = "feed request", Kept;
     /// The feed leader's progress with that request.
-    FeedReport,
+    FeedReport = "feed report", Kept;
     /// The groups of `--tables`, as the feed leader has announced them.
-    Tables,
+    Tables = "tables", Kept;
     /// For each group of a table that is held back: a key that it would delete, or nothing once it
     /// is released.
-    HeldTable,
+    HeldTable = "held table/", Kept;
     /// The tables and columns that exclusions have matched, so that they stay left out under new
     /// names.
-    Excluded,
-    GroupHistory,
+    Excluded = "excluded", Kept;
+    GroupHistory = "history of groups", Kept;
     /// For each of a limited number of places: a learned query, or nothing.
-    LearnedQuery,
+    LearnedQuery = "learned query/", Kept;
     /// The groups whose counters are removed, with zero bytes between them. Only states of
     /// formats before 0.5 store it.
-    ForgottenGroups,
-    /// For each node: its report on pending writes.
-    JournalReport,
+    ForgottenGroups = "forgotten groups", Kept;
     /// The classes that `CONFIG SET` has chosen.
-    KeyspaceEvents,
-    Users,
-    Functions,
+    KeyspaceEvents = "setting/notify-keyspace-events", Kept;
+    Users = "versioned/users", Kept;
+    Functions = "versioned/functions", Kept;
     /// An empty fact for each release to which the feature level was raised.
-    Level,
-    Placement,
-    /// For each node: the state of its snapshot.
-    SnapshotMark,
-    /// For each member and epoch: the slots of which it has the last copy.
-    KeptCopy,
-    Losses,
-    /// For each member: the slots whose latest data is on its disk, while they accept no writes.
-    CurrentDisk,
-    /// For each member and setting: its value.
-    Setting,
-    GroupsFile,
+    Level = "level/", Kept;
+    Placement = "placement", Kept;
+    Losses = "kept/losses", Dropped;
+    GroupsFile = "settings/groups", Dropped;
+    /// One journal report for all removed members, with the latest claim of each slot.
+    RemovedClaims = "removed claims", Dropped;
 }
 
 /// A text about a subject.
@@ -81,46 +107,6 @@ impl Subject {
 
     pub(super) fn name(self, item: impl Display) -> String {
         format!("{}{item}", self.prefix())
-    }
-
-    /// False for the rest of another subject's name that begins with this subject's prefix.
-    pub(super) fn has_item(self, item: &str) -> bool {
-        debug_assert_ne!(self, Subject::Checkpoint, "checkpoints have no prefix");
-        !matches!((self, item), (Subject::KeptCopy, "losses") | (Subject::Setting, "groups"))
-    }
-
-    /// These texts are in Raft logs, so they never change.
-    pub(super) fn prefix(self) -> &'static str {
-        match self {
-            Subject::Checkpoint => "",
-            Subject::Rules => "rules of ",
-            Subject::Unfollowed => "unfollowed",
-            Subject::FeedChoices => "feed choices",
-            Subject::Suspended => "suspended",
-            Subject::FollowedServer => "followed server",
-            Subject::FormerServer => "former server",
-            Subject::Timelines => "timelines",
-            Subject::FeedRequest => "feed request",
-            Subject::FeedReport => "feed report",
-            Subject::Tables => "tables",
-            Subject::HeldTable => "held table/",
-            Subject::Excluded => "excluded",
-            Subject::GroupHistory => "history of groups",
-            Subject::LearnedQuery => "learned query/",
-            Subject::ForgottenGroups => "forgotten groups",
-            Subject::JournalReport => "journal/",
-            Subject::KeyspaceEvents => "setting/notify-keyspace-events",
-            Subject::Users => "versioned/users",
-            Subject::Functions => "versioned/functions",
-            Subject::Level => "level/",
-            Subject::Placement => "placement",
-            Subject::SnapshotMark => "snapshot/",
-            Subject::KeptCopy => "kept/",
-            Subject::Losses => "kept/losses",
-            Subject::CurrentDisk => "current disk/",
-            Subject::Setting => "settings/",
-            Subject::GroupsFile => "settings/groups",
-        }
     }
 }
 

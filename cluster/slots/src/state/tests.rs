@@ -8,6 +8,7 @@ mod logs;
 mod members;
 mod placement;
 mod recorded;
+mod records;
 mod removal;
 mod settling;
 mod snapshots;

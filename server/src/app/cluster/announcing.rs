@@ -3,19 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::membership::NODE_TIMEOUT;
-use forebay_cluster::state::{Applied, StateChange};
+use forebay_cluster::state::{Announcement, Applied, StateChange, UNSET};
 use forebay_cluster::{ClusterState, MemberStatus, NodeNumber};
-use forebay_origin::length;
 use tracing::{debug, info};
 
 use crate::base::beat;
 use crate::cache::groups::foreign;
 use crate::core::member::LocalMember;
-use crate::core::member::settings::{
-    APPEND_FSYNC, APPEND_ONLY, DATABASES, GROUPS, KEYS, LAST_COPY_WAIT, MIN_ACKS, ORIGIN, POLICY, PRESET, REMOVE_AFTER,
-    SEEN_LOSSES, TABLES, UNSET,
-};
 use crate::node::Node;
 
 /// The interval of the checks, because `CONFIG SET` and new tables change the settings.
@@ -39,9 +33,7 @@ pub async fn keep_announced(node: Node) -> ! {
 /// Proposes the settings that `state` lacks. Returns true if a later state may have them.
 pub(super) async fn announce(node: &Node, state: &ClusterState, number: NodeNumber) -> bool {
     let Some(here) = node.member() else { return false };
-    let lacking =
-        own_settings(node, here, state).into_iter().filter(|(name, value)| state.setting(number, name) != Some(value));
-    let settings: Vec<_> = lacking.map(|(name, value)| (name.to_owned(), value)).collect();
+    let settings = own_settings(node, here, state).changes_since(state.announced(number));
     let groups = node.cache.groups.file.to_share(state, number);
     if settings.is_empty() && groups.is_none() {
         return false;
@@ -62,28 +54,29 @@ pub(super) async fn announce(node: &Node, state: &ClusterState, number: NodeNumb
     true
 }
 
-fn own_settings(node: &Node, here: &LocalMember, state: &ClusterState) -> [(&'static str, String); 14] {
-    [
-        (PRESET, node.identity.preset.name().to_owned()),
-        (MIN_ACKS, here.min_acks.in_cluster(state).to_string()),
-        (APPEND_ONLY, if node.snapshots.active_log().is_some() { "yes" } else { "no" }.to_owned()),
-        (APPEND_FSYNC, node.settings.log.fsync.load().as_str().to_owned()),
-        (POLICY, node.reported_policy().to_string()),
-        (NODE_TIMEOUT, format!("{}ms", here.settings.node_timeout.as_millis())),
-        (LAST_COPY_WAIT, length(here.settings.last_copy_wait)),
-        (REMOVE_AFTER, here.settings.remove_after.map_or(UNSET.to_owned(), length)),
-        (SEEN_LOSSES, state.losses().total.to_string()),
-        (DATABASES, node.identity.databases.to_string()),
-        (ORIGIN, if node.cache.origin.is_some() { "set" } else { UNSET }.to_owned()),
-        (TABLES, here.settings.tables.as_deref().unwrap_or(UNSET).to_owned()),
-        (GROUPS, node.cache.groups.file.hash.clone()),
-        (KEYS, node.cache.origin.as_ref().map(|origin| foreign::describe(&origin.groups())).unwrap_or_default()),
-    ]
+fn own_settings(node: &Node, here: &LocalMember, state: &ClusterState) -> Announcement {
+    let origin = node.cache.origin.as_ref();
+    Announcement {
+        preset: Some(node.identity.preset.name().to_owned()),
+        min_acks: Some(here.min_acks.in_cluster(state).into()),
+        append_only: Some(node.snapshots.active_log().is_some()),
+        append_fsync: Some(node.settings.log.fsync.load().as_str().to_owned()),
+        policy: Some(node.reported_policy().to_string()),
+        node_timeout: Some(here.settings.node_timeout),
+        last_copy_wait: Some(here.settings.last_copy_wait),
+        remove_after: Some(here.settings.remove_after),
+        seen_losses: Some(state.losses().total),
+        databases: Some(node.identity.databases.into()),
+        has_origin: Some(origin.is_some()),
+        tables: Some(here.settings.tables.as_deref().unwrap_or(UNSET).to_owned()),
+        groups_hash: Some(node.cache.groups.file.hash.clone()),
+        key_patterns: Some(origin.map(|origin| foreign::describe(&origin.groups())).unwrap_or_default()),
+    }
 }
 
 /// The Raft leader follows the feeds, but only for its own groups. So a voter with more groups leads.
 async fn leave_the_feed_to_another(here: &LocalMember, state: &ClusterState, own: NodeNumber) {
-    let count = |number: &NodeNumber| state.setting(*number, KEYS).unwrap_or_default().lines().count();
+    let count = |number: &NodeNumber| state.announced(*number).key_patterns.as_ref().map_or(0, Vec::len);
     let is_up = |number: &NodeNumber| state.member(*number).is_some_and(|member| member.status == MemberStatus::Up);
     let best = here.membership.status().voters.into_iter().filter(is_up).max_by_key(count);
     if let Some(best) = best.filter(|best| count(best) > count(&own)) {

@@ -6,11 +6,10 @@ use std::time::Instant;
 
 use crc::{CRC_64_XZ, Crc};
 use forebay_cluster::membership::Timing;
+use forebay_cluster::state::UNSET;
 use forebay_cluster::{ClusterState, MemberStatus, NodeNumber};
 use forebay_origin::{GroupConfig, to_toml};
 use parking_lot::Mutex;
-
-use crate::core::member::settings::{GROUPS, UNSET};
 
 /// The number of replaced files that the cluster recognizes when a new node brings one.
 const FORMER_FILES: usize = 8;
@@ -51,8 +50,9 @@ impl OwnFile {
         };
         let others =
             state.members().filter(|it| it.number != here && it.status != MemberStatus::Drained && !is_gone(it.number));
-        let others: Vec<&str> = others.filter_map(|member| state.setting(member.number, GROUPS)).collect();
-        let replaces = match state.setting(here, GROUPS) {
+        let others: Vec<&str> =
+            others.filter_map(|member| state.announced(member.number).groups_hash.as_deref()).collect();
+        let replaces = match state.announced(here).groups_hash.as_deref() {
             _ if self.groups.is_empty() => others.iter().all(|hash| *hash == UNSET),
             _ if shared == UNSET || !others.contains(&shared) => true,
             Some(former) => former != self.hash,

@@ -17,7 +17,6 @@ use super::{
 };
 use crate::cache::Cache;
 use crate::cache::freshness::sweep::revalidate_all;
-use crate::core::member::settings::GROUPS;
 
 /// Errors of the agreed groups have this text in place of a file name.
 pub(super) const AGREED: &str = "agreed groups";
@@ -84,7 +83,10 @@ impl Follower {
     pub async fn take_file(&mut self, state: &ClusterState, here: NodeNumber) {
         let (cache, own) = (&self.cache, &self.cache.groups.file);
         let (Some(origin), Some((hash, text))) = (&cache.origin, file::shared(state)) else { return };
-        if hash == self.file || state.groups().is_some() || state.setting(here, GROUPS) != Some(&own.hash) {
+        if hash == self.file
+            || state.groups().is_some()
+            || state.announced(here).groups_hash.as_ref() != Some(&own.hash)
+        {
             return;
         }
         hash.clone_into(&mut self.file);

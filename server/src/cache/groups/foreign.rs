@@ -13,7 +13,6 @@ use forebay_store::Key;
 
 use crate::base::error::CommandError;
 use crate::cache::Cache;
-use crate::core::member::settings::{KEYS, ORIGIN, TABLES};
 
 #[derive(Default)]
 pub struct ForeignKeys {
@@ -64,12 +63,12 @@ impl Cache {
     }
 }
 
-/// A line for each group, as the setting [`KEYS`].
-pub fn describe(groups: &Groups) -> String {
-    let lines = groups
+/// A line for each group, which the member announces.
+pub fn describe(groups: &Groups) -> Vec<String> {
+    groups
         .with_key_types()
-        .flat_map(|(group, types)| serde_json::to_string(&(group.key.to_string(), &*types.unwrap_or_default())));
-    lines.collect::<Vec<_>>().join("\n")
+        .flat_map(|(group, types)| serde_json::to_string(&(group.key.to_string(), &*types.unwrap_or_default())))
+        .collect()
 }
 
 /// The groups with a feed that the member `other` lacks.
@@ -83,10 +82,12 @@ pub fn lacked_by(state: &ClusterState, other: NodeNumber, here: NodeNumber, grou
 }
 
 fn differ(state: &ClusterState, one: NodeNumber, other: NodeNumber) -> bool {
-    let values = |name| state.setting(one, name).zip(state.setting(other, name));
-    [ORIGIN, TABLES].into_iter().filter_map(values).any(|(one, other)| one != other)
+    let (one, other) = (state.announced(one), state.announced(other));
+    one.has_origin.zip(other.has_origin).is_some_and(|(one, other)| one != other)
+        || one.tables.as_ref().zip(other.tables.as_ref()).is_some_and(|(one, other)| one != other)
 }
 
 fn keys_of(state: &ClusterState, number: NodeNumber) -> BTreeMap<String, KeyTypes> {
-    state.setting(number, KEYS).unwrap_or_default().lines().flat_map(serde_json::from_str::<(_, _)>).collect()
+    let lines = state.announced(number).key_patterns.iter().flatten();
+    lines.flat_map(|line| serde_json::from_str::<(_, _)>(line)).collect()
 }

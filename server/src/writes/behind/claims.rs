@@ -27,7 +27,8 @@
 //! database for days, so the owner does not wait for it. The owner then writes the slot's records
 //! without a claim, and relies on the records that it remembers as done (`REMEMBERED` in
 //! [`crate::writes::behind`]).
-//! With `--min-acks` above 1, a member can be lost as soon as it is down. It still gets its minute.
+//! With `--min-acks` above 1 or `--remove-after 0s`, a member can be lost within seconds. It still
+//! gets its minute.
 //!
 //! A node that has lost its Raft log still has its journal. It is removed from the cluster, and
 //! joins under a new number a moment later. No slot may be claimed in between, so a removed member
@@ -43,9 +44,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use forebay_cluster::membership::{Membership, Timing};
 use forebay_cluster::state::MinAcks;
-use forebay_cluster::state::{Applied, ClusterState, Member, MemberStatus, SlotSet, StateChange, Subject};
+use forebay_cluster::state::{Applied, ClusterState, JournalReport, Member, MemberStatus, SlotSet, StateChange};
 use forebay_cluster::{NodeNumber, SLOT_COUNT};
-use forebay_journal::cutoffs::{Cutoffs, JournalReport};
+use forebay_journal::cutoffs::Cutoffs;
 use forebay_journal::record::{KeyRecord, Version};
 use forebay_resp::take_number;
 use forebay_store::{Expiry, KEPT};
@@ -88,8 +89,9 @@ impl Members {
             let is_removed = state.member_by_id(&member.description.id).is_none();
             is_removed && now - *removed.get_or_insert(now) < RETURNS_WITHIN
         });
-        // With several acks, a member is lost early. It still counts as down for the usual time.
-        let grace = if self.min_acks.in_cluster(state) > 1 { Timing::default().lose_after } else { Duration::ZERO };
+        // A member that is lost early still counts as down for the usual time.
+        let is_lost_early = self.min_acks.in_cluster(state) > 1 || state.replaces_members_at_once();
+        let grace = if is_lost_early { Timing::default().lose_after } else { Duration::ZERO };
         let is_lost = |member: &Member| member.status == MemberStatus::Lost;
         self.lost_since.retain(|number, _| state.member(*number).is_some_and(is_lost));
         for mut member in state.members().cloned() {
@@ -196,8 +198,7 @@ fn claimable(writes: &Writes, state: &ClusterState, members: &Members, cutoffs: 
 
 /// Stores the report in the state of the cluster. Returns true if that was done.
 async fn propose(membership: &Membership, here: NodeNumber, report: &JournalReport) -> bool {
-    let change = StateChange::record([Subject::JournalReport.fact_about(here, report.to_text())]);
-    match membership.propose(change).await {
+    match membership.propose(StateChange::report_journal(here, report)).await {
         Ok(Applied::Done { .. }) => true,
         Ok(other) => {
             warn!("the cluster does not store this node's claims of pending writes: {other:?}");
@@ -359,4 +360,46 @@ impl Offers {
 async fn offer(requests: &dyn OwnRequests, key: &[u8], record: &[u8]) -> Result<i64, String> {
     let mut reply = requests.run(&[b"FOREBAY.PENDING", key, record]).await?;
     take_number(&mut reply, b':').ok_or_else(|| "the reply is not a number".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use forebay_cluster::NodeId;
+    use forebay_cluster::state::{Announcement, ClusterId, Description, Incarnation};
+
+    use super::*;
+
+    fn join(state: &mut ClusterState, node: u8) {
+        let description = Description {
+            id: NodeId::from_bytes([node; 20]),
+            host: format!("host-{node}"),
+            open_port: 6379,
+            direct_port: 0,
+            http_port: 0,
+            peer_port: 8001,
+            raft_port: 7000,
+            zone: None,
+            weight: 1000,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        };
+        state.apply(StateChange::Join { description, incarnation: Incarnation(1) });
+    }
+
+    #[test]
+    fn a_member_that_remove_after_loses_early_is_awaited_for_the_usual_time() {
+        for (remove_after, status) in [(None, MemberStatus::Lost), (Some(Duration::ZERO), MemberStatus::Down)] {
+            let mut state = ClusterState::new(ClusterId([7; 16]), 1);
+            join(&mut state, 1);
+            join(&mut state, 2);
+            let announcement = Announcement { remove_after: Some(remove_after), ..Announcement::default() };
+            state.apply(StateChange::announce(NodeNumber(1), Incarnation(1), &announcement));
+            state.apply(StateChange::Down { number: NodeNumber(2), incarnation: Incarnation(1) });
+            state.apply(StateChange::Lose { number: NodeNumber(2) });
+            let (mut members, now) = (Members::new(MinAcks::Exactly(1)), Instant::now());
+            members.follow(&state, now);
+            assert_eq!(members.all[1].0.status, status);
+            members.follow(&state, now + Timing::default().lose_after);
+            assert_eq!(members.all[1].0.status, MemberStatus::Lost);
+        }
+    }
 }

@@ -14,11 +14,10 @@ fn cluster_of(copies: u8, min_acks: u8) -> (World, Vec<NodeNumber>) {
     let mut world = World::new(copies);
     world.apply(StateChange::raise_level(Release::current()));
     for description in (0..3).map(current) {
+        let number = world.start(description.clone());
         world.apply(StateChange::mark_snapshot(&description.id, SnapshotMark::Awaited));
-        let settings = vec![(APPEND_ONLY.to_owned(), "yes".to_owned()), (MIN_ACKS.to_owned(), min_acks.to_string())];
-        let number = world.start(description);
-        world.apply(StateChange::Describe { number, incarnation: world.incarnation(number), settings, groups: None });
-        report(&mut world, number, 0, SlotSet::all());
+        let min_acks = Some(min_acks.into());
+        world.announce(number, &Announcement { append_only: Some(true), min_acks, ..Announcement::default() });
     }
     world.settle();
     let holders = world.state.slot(0).holders().collect();
@@ -89,5 +88,5 @@ fn a_disk_is_no_longer_current_when_its_slots_accept_writes() {
     world.crash(holders[0]);
     assert!(world.state.current_disks().may_include(holders[0], 0));
     holders[1..].iter().for_each(|number| report(&mut world, *number, 7, SlotSet::all()));
-    assert_eq!(world.state.facts.items(Subject::CurrentDisk).count(), 0);
+    assert!(holders.iter().all(|number| world.state.record(*number).current_disk.is_none()));
 }

@@ -11,8 +11,7 @@ fn after_a_crash(nodes: u32, copies: u8) -> (World, NodeNumber) {
     world.apply(StateChange::raise_level(Release::current()));
     for node in 0..nodes {
         let number = world.start(current(node));
-        let settings = vec![(MIN_ACKS.to_owned(), "1".to_owned())];
-        world.apply(StateChange::Describe { number, incarnation: world.incarnation(number), settings, groups: None });
+        world.announce(number, &Announcement { min_acks: Some(1), ..Announcement::default() });
     }
     world.settle();
     let number = world.state.slot(0).owner.unwrap();
@@ -63,10 +62,10 @@ fn a_loss_that_a_member_has_seen_does_not_keep_it() {
     world.apply(StateChange::Remove { number: dead });
     world.settle();
     let number = world.state.slot(0).owner.unwrap();
-    let settings = vec![(SEEN_LOSSES.to_owned(), world.state.losses().total.to_string())];
+    let seen_losses = Some(world.state.losses().total);
     world.apply(StateChange::Drain { number });
     world.settle();
     assert!(!world.state.is_spare(number));
-    world.apply(StateChange::Describe { number, incarnation: world.incarnation(number), settings, groups: None });
+    world.announce(number, &Announcement { seen_losses, ..Announcement::default() });
     assert!(world.state.is_spare(number));
 }

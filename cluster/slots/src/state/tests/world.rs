@@ -65,6 +65,10 @@ impl World {
         self.state.apply(change)
     }
 
+    pub(super) fn announce(&mut self, number: NodeNumber, announcement: &Announcement) {
+        self.apply(StateChange::announce(number, self.incarnation(number), announcement));
+    }
+
     /// Lets all nodes work until nothing is left to do.
     pub(super) fn settle(&mut self) {
         for _ in 0..20 {
