@@ -29,6 +29,7 @@ mod raft;
 mod raft_server;
 mod recovery;
 mod releases;
+mod removed;
 mod service;
 mod simulated;
 mod summary;
@@ -258,7 +259,7 @@ impl Membership {
     /// True if the cluster had removed this node before its start, and `--remove-after` lets it join
     /// as a new member. Call [`discard_log`] before the next start.
     pub fn may_join_anew(&self) -> bool {
-        self.node.failure.borrow().as_deref().is_some_and(|why| self.node.may_join_anew(why))
+        self.node.may_join_anew()
     }
 
     /// The cluster that the data directory belonged to at the start, as far as its Raft log or the
@@ -510,6 +511,7 @@ fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> 
         number: watch::Sender::new(None),
         phase: watch::Sender::new("starting".to_owned()),
         failure: watch::Sender::new(None),
+        is_removed: false.into(),
         closing: CancellationToken::new(),
     }
 }

@@ -11,6 +11,9 @@ use forebay_proto::PEER_PROTOCOL;
 use forebay_slots::NodeNumber;
 use forebay_slots::{ClusterId, Incarnation};
 
+/// Marks the refusal of a node that is starting.
+const NOT_YET: &str = "forebay-not-yet";
+
 const PROTOCOL: &str = "forebay-protocol";
 const CLUSTER: &str = "forebay-cluster";
 const NODE: &str = "forebay-node";
@@ -103,7 +106,18 @@ impl Hello {
 
 impl From<CallerRefusal> for Status {
     fn from(refusal: CallerRefusal) -> Status {
-        Status::permission_denied(refusal.to_string())
+        let mut status = Status::permission_denied(refusal.to_string());
+        if refusal == CallerRefusal::NotYet {
+            status.metadata_mut().insert(NOT_YET, 1.into());
+        }
+        status
+    }
+}
+
+impl CallerRefusal {
+    /// True for the status of [`CallerRefusal::NotYet`].
+    pub(crate) fn is_not_yet(status: &Status) -> bool {
+        status.metadata().contains_key(NOT_YET)
     }
 }
 
@@ -140,6 +154,8 @@ mod tests {
         let refused = CallerRefusal::Cluster { theirs, ours: HERE.cluster };
         assert_eq!(Hello::read(stranger.metadata(), Some(&HERE)), Err(refused));
         assert_eq!(Hello::read(HERE.request(()).metadata(), None), Err(CallerRefusal::NotYet));
+        assert!(CallerRefusal::is_not_yet(&CallerRefusal::NotYet.into()));
+        assert!(!CallerRefusal::is_not_yet(&CallerRefusal::Unidentified(PROTOCOL).into()));
         assert_eq!(Hello::read(&MetadataMap::new(), Some(&HERE)), Err(CallerRefusal::Unidentified(PROTOCOL)));
         let mut newer = HERE.request(());
         newer.metadata_mut().insert(PROTOCOL, (PEER_PROTOCOL + 1).into());

@@ -37,7 +37,7 @@ use super::worker::{self, WorkerThread};
 use super::{MAX_CALL, MAX_MESSAGE, WINDOW};
 use crate::access::Access;
 use crate::connector::Connector;
-use crate::refusal::{self, in_words};
+use crate::refusal;
 
 /// The most pending calls of one link.
 const MAX_CALLS: usize = 100_000;
@@ -344,7 +344,7 @@ impl Link {
         }
         drop(calls);
         // A node that is starting refuses all callers for a moment.
-        let is_starting = ended.is_err_and(|status| status.message() == CallerRefusal::NotYet.to_string());
+        let is_starting = ended.is_err_and(|status| CallerRefusal::is_not_yet(&status));
         if is_refused && !is_starting {
             warn!(peer = self.address, "{reason}");
         } else {
@@ -375,7 +375,7 @@ impl Link {
 
     async fn stream(&self, queue: &Arc<Queue>) -> Result<Streaming<Batch>, Status> {
         let hello = self.hello()?;
-        let channel = self.channel().await.map_err(|error| Status::unavailable(in_words(&error)))?;
+        let channel = self.channel().await.map_err(|error| refusal::unreachable(error.into()))?;
         let answers = limited(PeerClient::new(channel)).serve(hello.request(self.batches(queue))).await?.into_inner();
         info!(peer = self.address, "opened a stream of requests to the node");
         Ok(answers)
@@ -386,7 +386,7 @@ impl Link {
         let hello = self.hello()?;
         let origin = self.origin()?;
         let connection = Connection::open(worker, &self.address, &self.settings.access).await;
-        let connection = connection.map_err(|error| Status::unavailable(in_words(&*error)))?;
+        let connection = connection.map_err(refusal::unreachable)?;
         let client = PeerClient::with_origin(connection, origin);
         let answers = limited(client).serve(hello.request(self.batches(queue))).await?.into_inner();
         debug!(peer = self.address, "opened a stream of requests to the node on a worker thread's own connection");
@@ -441,7 +441,7 @@ impl Link {
         let hello = (*self.settings.hello.lock()).ok_or(PeerStreamError::NotYet)?;
         let origin = self.origin().map_err(|status| PeerStreamError::Unreachable(status.message().to_owned()))?;
         let connection = Connection::open_inline(&self.address, &self.settings.access).await;
-        let connection = connection.map_err(|error| PeerStreamError::Unreachable(in_words(&*error)))?;
+        let connection = connection.map_err(|error| PeerStreamError::Unreachable(refusal::in_words(&*error)))?;
         let mut client = limited(PeerClient::with_origin(connection, origin));
         let (outgoing, frames) = mpsc::channel(FRAMES);
         let (sender, incoming) = mpsc::channel(FRAMES);

@@ -1,7 +1,8 @@
 //! Explains why a connection between nodes failed, and names the setting to check.
 
 use std::error::Error;
-use std::io;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
 
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
 use tonic::Code;
@@ -10,21 +11,42 @@ use crate::access::handshake::UnprovenNode;
 
 /// Explains why a call failed. `has_tls` is true if this end used certificates.
 pub fn of(status: &tonic::Status, has_tls: bool) -> String {
-    /// Errors that occur if the other end accepts the connection, but does not speak HTTP/2. For
-    /// example, a port that expects TLS sends bytes that are not an HTTP/2 frame.
-    const ENDED: [&str; 4] = ["frame with invalid size", "connection closed", "broken pipe", "connection reset"];
-    let why = status.source().map_or_else(|| status.message().to_owned(), in_words);
-    let has_ended = ENDED.iter().any(|end| why.contains(end));
-    match (has_tls, has_ended) {
+    let Some(source) = status.source() else { return status.message().to_owned() };
+    let why = in_words(source);
+    match (has_tls, causes(source).any(has_ended)) {
         (false, true) => format!("{why}; if the other end expects TLS, this end needs certificates (--peer-tls-cert)"),
-        // In TLS 1.3 the server rejects a client after the handshake. Then the text of the HTTP/2
-        // error contains the TLS alert. If the connection ends before this node reads the alert,
-        // the error is one of `ENDED`.
-        (true, _) if why.contains("CertificateRequired") => format!("{why}: {WANTS_CERTIFICATE}"),
-        (true, _) if why.contains("received fatal alert") => format!("{why}: {DOUBTS_CERTIFICATE}"),
+        // In TLS 1.3 the server rejects a client after the handshake. The connection can end before
+        // this node reads the alert.
+        (true, _) if is_late_alert(source) => format!("{why}: {DOUBTS_CERTIFICATE}"),
         (true, true) => format!("{why}; one possible cause is that {DOUBTS_CERTIFICATE}: see the log there"),
         _ => why,
     }
+}
+
+/// The status of a call that could not connect. It keeps the error for [`of`].
+pub(crate) fn unreachable(error: Box<dyn Error + Send + Sync>) -> tonic::Status {
+    let mut status = tonic::Status::unavailable(in_words(&*error));
+    status.set_source(Arc::from(error));
+    status
+}
+
+/// True for the errors that occur if the other end accepts the connection, but does not speak
+/// HTTP/2. For example, a port that expects TLS sends bytes that are not an HTTP/2 frame.
+fn has_ended(error: &(dyn Error + 'static)) -> bool {
+    let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
+    matches!(kind, Some(ErrorKind::BrokenPipe | ErrorKind::ConnectionReset))
+        || error.downcast_ref::<hyper::Error>().is_some_and(|it| it.is_canceled() || it.is_incomplete_message())
+        || error.downcast_ref::<h2::Error>().is_some_and(|it| it.reason() == Some(h2::Reason::FRAME_SIZE_ERROR))
+}
+
+/// True for an error of TLS that HTTP/2 has read. The crate h2 keeps only its kind and its text.
+fn is_late_alert(error: &(dyn Error + 'static)) -> bool {
+    let kind = |cause: &(dyn Error + 'static)| {
+        let of_h2 = || cause.downcast_ref::<h2::Error>()?.get_io();
+        cause.downcast_ref::<io::Error>().or_else(of_h2).map(io::Error::kind)
+    };
+    causes(error).any(|cause| kind(cause) == Some(ErrorKind::InvalidData))
+        && !causes(error).any(|cause| cause.is::<rustls::Error>())
 }
 
 const WANTS_CERTIFICATE: &str = "the other end requires a certificate (set --peer-tls-cert at this end)";
@@ -36,18 +58,20 @@ pub fn of_trust(status: &tonic::Status) -> Option<String> {
         let is_refusal = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
         return is_refusal.then(|| status.message().to_owned());
     };
-    let mut causes = std::iter::successors(Some(source), |error| cause(*error));
-    causes.any(|cause| cause.is::<rustls::Error>() || cause.is::<UnprovenNode>()).then(|| in_words(source))
+    causes(source).any(|cause| cause.is::<rustls::Error>() || cause.is::<UnprovenNode>()).then(|| in_words(source))
 }
 
 /// The innermost cause of `error`, because tonic's own text only says that there was an error.
 pub fn in_words(error: &(dyn Error + 'static)) -> String {
-    let causes: Vec<_> = std::iter::successors(Some(error), |error| cause(*error)).collect();
-    let tls = causes.iter().find_map(|cause| cause.downcast_ref::<rustls::Error>());
-    match tls {
+    match causes(error).find_map(|cause| cause.downcast_ref::<rustls::Error>()) {
         Some(error) => tls_in_words(error),
-        None => causes.last().map(ToString::to_string).unwrap_or_default(),
+        None => causes(error).last().map(ToString::to_string).unwrap_or_default(),
     }
+}
+
+/// The error, and its causes from the outside in.
+fn causes<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |error| cause(*error))
 }
 
 /// The cause of an error. `source` does not return the inner error of an I/O error.
@@ -83,6 +107,17 @@ fn tls_in_words(error: &rustls::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_type_of_an_error_selects_the_hint_and_its_text_does_not() {
+        let explain = |kind, text: &str, has_tls| of(&unreachable(io::Error::new(kind, text).into()), has_tls);
+        assert!(explain(ErrorKind::ConnectionReset, "any", false).contains("if the other end expects TLS"));
+        assert!(explain(ErrorKind::BrokenPipe, "any", true).contains("one possible cause"));
+        assert_eq!(explain(ErrorKind::InvalidData, "any", true), format!("any: {DOUBTS_CERTIFICATE}"));
+        assert_eq!(explain(ErrorKind::Other, "connection closed", false), "connection closed");
+        let not_http2 = unreachable(h2::Error::from(h2::Reason::FRAME_SIZE_ERROR).into());
+        assert!(of(&not_http2, false).contains("if the other end expects TLS"));
+    }
 
     #[test]
     fn the_innermost_cause_is_reported() {

@@ -312,7 +312,12 @@ impl LocalNode {
             Ok(Applied::Joined { number, .. }) => Ok(Some(number)),
             Ok(Applied::Refused(refusal)) => Err(format!("the cluster does not let this node join: {refusal}")),
             Ok(other) => Err(format!("joining was answered by {other:?}")),
-            Err(ProposeError::Refused(why)) => Err(why),
+            Err(ProposeError::Refused(why)) => {
+                if let Some(number) = log_of.filter(|_| self.timing.remove_spare_after.is_some()) {
+                    self.is_removed.store(self.is_removal_proven(number).await, Ordering::Release);
+                }
+                Err(why)
+            }
             Err(ProposeError::Running(why)) if join_limit.is_exceeded() => Err(why),
             Err(error) => {
                 self.set_phase(format!("waiting to join: {error}"));

@@ -1,6 +1,6 @@
 //! The data that all parts of a node's membership share.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -68,6 +68,8 @@ pub(super) struct LocalNode {
     pub(super) phase: watch::Sender<String>,
     /// See [`Membership::failure`](super::Membership::failure).
     pub(super) failure: watch::Sender<Option<String>>,
+    /// True if the cluster has refused this node, and has [removed](super::removed) its number.
+    pub(super) is_removed: AtomicBool,
     pub(super) closing: CancellationToken,
 }
 
@@ -154,7 +156,7 @@ impl LocalNode {
     /// Records that the node cannot be a member, and stops it from serving.
     pub(super) fn fail(&self, why: String) {
         self.lease.end();
-        if !self.may_join_anew(&why) {
+        if !self.may_join_anew() {
             tracing::error!("cluster: {why}");
         }
         self.phase.send_replace(why.clone());
@@ -162,9 +164,8 @@ impl LocalNode {
     }
 
     /// See [`Membership::may_join_anew`](super::Membership::may_join_anew).
-    pub(super) fn may_join_anew(&self, failure: &str) -> bool {
-        let is_removed =
-            self.raft_node.get().is_some_and(|it| failure == super::proposing::removed(it.identity.number));
+    pub(super) fn may_join_anew(&self) -> bool {
+        let is_removed = self.is_removed.load(Ordering::Acquire);
         is_removed && self.timing.remove_spare_after.is_some() && self.joined_epoch.load(Ordering::Acquire) == 0
     }
 

@@ -348,8 +348,8 @@ fn running(member: &Member) -> String {
     )
 }
 
-/// The refusal of a removed node. The node recognizes the text, so all releases must agree on it.
-pub(super) fn removed(number: NodeNumber) -> String {
+/// The refusal of a removed node. Nodes of release 0.15 recognize the text, so it must not change yet.
+fn removed(number: NodeNumber) -> String {
     format!(
         "this node was removed from the cluster, where its number was {number}\n  hint: to let it join anew, move {} out of its data directory",
         super::disk::FILE

@@ -3,7 +3,7 @@
 pub use crate::config::FEED_ORIGIN;
 pub use crate::config::script::create_index;
 pub use crate::connect::settings::is_result_setting;
-pub use crate::connect::tls::{Pem, TlsFiles, Verify, handshake};
+pub use crate::connect::tls::{HandshakeError, Pem, TlsCause, TlsFiles, Verify, handshake};
 pub use crate::connect::{Database, Login, Purpose, Wire, classified, without_password};
 pub use crate::endpoint::{Endpoint, FeedToken, Generation, Probe, ProbeOutcome, Reached};
 pub use crate::exclusions::pattern::split_names;

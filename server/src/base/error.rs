@@ -22,6 +22,8 @@ pub enum CommandError {
     OutOfRange,
     #[error("ERR no such key")]
     NoSuchKey,
+    #[error("ERR No such client")]
+    NoSuchClient,
     /// The number of arguments is wrong for the command with this full name (`client|kill`).
     #[error("ERR wrong number of arguments for '{0}' command")]
     Arity(&'static str),

@@ -13,7 +13,6 @@ use crate::command::call::spec::{Categories, Flags, Spec};
 use crate::command::call::{Call, Flow};
 use crate::command::session::Replies;
 
-pub(crate) use kill::NO_SUCH_CLIENT;
 pub(super) use tracking::end as end_tracking;
 
 const ANY_TIME: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);

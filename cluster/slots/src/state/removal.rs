@@ -19,6 +19,11 @@ use crate::release::Release;
 use crate::slots::NodeNumber;
 
 impl ClusterState {
+    /// True if a node had this number, and is no longer a member. Numbers are never used again.
+    pub fn has_removed(&self, number: NodeNumber) -> bool {
+        number.0 <= self.last_number && self.member(number).is_none()
+    }
+
     /// True if the member stores nothing, and the cluster has all its copies without it.
     pub fn is_spare(&self, number: NodeNumber) -> bool {
         let copies = self.wanted_copies();

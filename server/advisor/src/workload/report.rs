@@ -9,7 +9,7 @@ use forebay_origin::internals::{Query, comment};
 use super::Statement;
 use super::candidate::Candidate;
 use super::statistics::{TableUsage, Usage};
-use super::words::NO_READ;
+use super::words::Words;
 
 const COMMANDS: &str = "\
 Check this file:   forebay check --origin URL --groups FILE
@@ -92,7 +92,7 @@ impl Report {
         let mut lines = Vec::new();
         for (reason, statements) in &self.left_out {
             lines.push(format!("Left out: {reason}"));
-            lines.extend(statements.iter().map(|it| format!("{}{}", cost([it]), shown(it, reason))));
+            lines.extend(statements.iter().map(|it| format!("{}{}", cost([it]), shown(it))));
         }
         if !self.unexamined.is_empty() {
             lines.push("Left out: it takes less time than the groups above; raise --top for more".to_owned());
@@ -160,10 +160,13 @@ fn cost<'s>(statements: impl IntoIterator<Item = &'s Statement>) -> String {
 }
 
 /// The beginning and the end of a statement, because ORMs begin with long lists of columns.
-fn shown(statement: &Statement, reason: &str) -> String {
-    let line = Query::parse(&statement.sql).map(|query| query.on_one_line());
+/// Only a read is shown in full, because another statement may have a password.
+fn shown(statement: &Statement) -> String {
+    let query = Query::parse(&statement.sql);
+    let is_read = query.as_ref().is_ok_and(|query| Words::of(query).is_read());
+    let line = query.map(|query| query.on_one_line());
     let text: Vec<char> = match &line {
-        Ok(line) if reason != NO_READ => line.trim().chars().collect(),
+        Ok(line) if is_read => line.trim().chars().collect(),
         _ => {
             let words =
                 line.as_ref().unwrap_or(&statement.sql).split(['\'', '$', '=']).take(1).flat_map(str::split_whitespace);

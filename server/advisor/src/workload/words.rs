@@ -7,9 +7,6 @@ use forebay_origin::internals::Query;
 /// The reason for all statements of Forebay. It also applies to most statements of tools.
 const OWN: &str = "it is Forebay's own, or reads the system catalog";
 
-/// The reason for statements whose text must not be shown, because it may have a password.
-pub(super) const NO_READ: &str = "it writes, or is no query";
-
 /// The first words of statements that manage a session. Forebay's look like the application's.
 const OF_SESSIONS: [&str; 9] =
     ["begin", "commit", "deallocate", "release", "reset", "rollback", "savepoint", "set", "show"];
@@ -31,10 +28,8 @@ impl Words {
     /// The reason why the statement can have no group.
     pub(super) fn refusal(&self) -> Option<&'static str> {
         let has = |phrases: &[&[&str]]| phrases.iter().any(|phrase| self.has(phrase));
-        if !["select", "with", "table", "("].contains(&&*self.0[0])
-            || has(&[&["into"], &["delete", "from"], &["(", "update"], &[")", "update"]])
-        {
-            Some(NO_READ)
+        if !self.is_read() {
+            Some("it writes, or is no query")
         } else if self.is_own() {
             Some(OWN)
         } else if has(&[&["for", "update"], &["for", "share"], &["for", "key"], &["for", "no", "key"]]) {
@@ -42,6 +37,13 @@ impl Words {
         } else {
             None
         }
+    }
+
+    /// True for a query that writes nothing.
+    pub(super) fn is_read(&self) -> bool {
+        let writes: [&[&str]; 4] = [&["into"], &["delete", "from"], &["(", "update"], &[")", "update"]];
+        self.0.first().is_some_and(|first| ["select", "with", "table", "("].contains(&first.as_str()))
+            && !writes.iter().any(|phrase| self.has(phrase))
     }
 
     /// True if the statement is Forebay's own, or concerns only the system catalog or the session.

@@ -125,6 +125,14 @@ impl Endpoints {
     }
 }
 
+/// Whether the feed follows the server that loads reach.
+enum Verdict {
+    Proven,
+    /// The address leads to another server, so the feed connects again.
+    Moved,
+    InDoubt(String),
+}
+
 impl ServerVerifier {
     pub(crate) fn new(endpoints: Option<Endpoints>, health: &Arc<Health>) -> ServerVerifier {
         let (followed, evidence, other_server) = Default::default();
@@ -226,12 +234,13 @@ impl ServerVerifier {
             None => endpoints.recent_probes().await,
         };
         match self.judge(Some(&server), &of_feeds, of_loads.as_deref()) {
-            Err(reason) if reason == MOVED => Ok(None),
-            judged => judged.map(|()| Some(outcome)),
+            Verdict::Proven => Ok(Some(outcome)),
+            Verdict::Moved => Ok(None),
+            Verdict::InDoubt(reason) => Err(reason),
         }
     }
 
-    fn judge(&self, server: Option<&ServerId>, of_feeds: &Probe, of_loads: Option<&Probe>) -> Result<(), String> {
+    fn judge(&self, server: Option<&ServerId>, of_feeds: &Probe, of_loads: Option<&Probe>) -> Verdict {
         let is_other = |probe: &Probe| matches!(&probe.outcome, ProbeOutcome::Primary(it) if Some(it) != server);
         let is_alert = self.evidence.lock().is_alert();
         let verdict = match &of_feeds.outcome {
@@ -240,7 +249,7 @@ impl ServerVerifier {
                 if server.is_some() && server == self.server().as_ref() && self.has_other_server() {
                     self.other_server.notify_waiters();
                 }
-                return Err(MOVED.to_owned());
+                return Verdict::Moved;
             }
             _ if of_loads.is_some_and(is_other) => Err(SPLIT.to_owned()),
             ProbeOutcome::Primary(_) => Ok(of_loads.map_or(of_feeds.at, |it| it.at.min(of_feeds.at))),
@@ -253,7 +262,7 @@ impl ServerVerifier {
         if server == self.server().as_ref() {
             self.conclude(verdict.clone());
         }
-        verdict.map(drop)
+        verdict.map_or_else(Verdict::InDoubt, |_| Verdict::Proven)
     }
 
     fn proof_by_commit(&self, failure: &str) -> Result<Instant, String> {

@@ -47,6 +47,41 @@ pub struct Pem {
     pub value: String,
 }
 
+/// A failed handshake.
+#[derive(Debug, thiserror::Error)]
+#[error("{problem}")]
+pub struct HandshakeError {
+    problem: String,
+    pub cause: TlsCause,
+}
+
+/// The causes of a failed connection that have different remedies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TlsCause {
+    /// No trusted authority has signed the server's certificate.
+    UnknownIssuer,
+    /// The server's certificate has another flaw.
+    InvalidCertificate,
+    /// The server has sent a fatal alert.
+    Alert,
+    /// The server has closed the connection without an alert.
+    Closed,
+    Other,
+}
+
+impl TlsCause {
+    pub fn of(error: &io::Error) -> TlsCause {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => TlsCause::UnknownIssuer,
+            Some(Error::InvalidCertificate(_)) => TlsCause::InvalidCertificate,
+            Some(Error::AlertReceived(_)) => TlsCause::Alert,
+            _ if matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof) => TlsCause::Closed,
+            _ => TlsCause::Other,
+        }
+    }
+}
+
 /// Performs the handshake with `host`.
 ///
 /// # Errors
@@ -57,12 +92,16 @@ pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     host: &str,
     verify: Verify,
     files: &TlsFiles,
-) -> Result<TlsStream<S>, String> {
+) -> Result<TlsStream<S>, HandshakeError> {
+    let unfit = |problem| HandshakeError { problem, cause: TlsCause::Other };
     let name = ServerName::try_from(host.to_owned())
-        .map_err(|_| format!("`{host}` is neither a host name nor an IP address"))?;
-    let config = client_config(verify, files)?;
+        .map_err(|_| unfit(format!("`{host}` is neither a host name nor an IP address")))?;
+    let config = client_config(verify, files).map_err(unfit)?;
     let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-    connected.map_err(|error| format!("TLS: {error}{}", hint(&error, verify)))
+    connected.map_err(|error| HandshakeError {
+        problem: format!("TLS: {error}{}", hint(&error, verify)),
+        cause: TlsCause::of(&error),
+    })
 }
 
 /// The likely cause of an error whose own text does not name it.

@@ -226,7 +226,7 @@ pub(super) async fn negotiate(
     match stream.read_u8().await? {
         b'S' => match tls::handshake(stream, name, verify, files).await {
             Ok(stream) => Ok((Box::new(stream), true)),
-            Err(problem) => Err(DialError::Handshake(SessionError::Unreachable(problem))),
+            Err(error) => Err(DialError::Handshake(SessionError::Unreachable(error.to_string()))),
         },
         b'N' if tls == Tls::IfOffered => Ok((Box::new(stream), false)),
         b'N' => refused("the server has no TLS, which sslmode requires"),

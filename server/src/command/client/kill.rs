@@ -8,8 +8,6 @@ use crate::command::call::{Call, Flow};
 use crate::redis::clients::Client;
 use crate::redis::clients::id::ClientId;
 
-pub(crate) const NO_SUCH_CLIENT: &str = "ERR No such client";
-
 /// Selects the connections that match every filter.
 #[derive(Default)]
 struct Filters {
@@ -37,7 +35,7 @@ pub(super) fn kill(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     }
     match (by_address_alone, selected.len()) {
         (false, killed) => call.reply.integer(killed as i64),
-        (true, 0) => return Err(CommandError::text(NO_SUCH_CLIENT)),
+        (true, 0) => return Err(CommandError::NoSuchClient),
         (true, _) => call.reply.ok(),
     }
     // The caller gets its reply before its own connection closes.

@@ -45,7 +45,7 @@ use super::parsed_reply::{Fields, ParsedReply};
 use super::serve::Connection;
 use crate::cache::freshness::watermark;
 use crate::command::acl::screen;
-use crate::command::call::permission::{self, DISABLED};
+use crate::command::call::permission;
 use crate::command::session;
 use crate::command::session::Session;
 use crate::command::table::Table;
@@ -192,9 +192,15 @@ pub(super) async fn run_in(engine: &Engine, mut session: Session, arguments: &[&
     let mut reply = Reply::new();
     // The step only says whether to close the client's RESP connection, and there is none.
     let _step = engine.execute(&mut session, Args::from(arguments), &mut reply).await;
-    match engine.release(&mut session).await {
-        Ok(()) => ParsedReply::read(reply),
-        Err(withheld) => ParsedReply::Error(withheld.error().to_owned()),
+    if let Err(withheld) = engine.release(&mut session).await {
+        return ParsedReply::Error(withheld.error().to_owned());
+    }
+    let is_disabled = |command| permission::check_enabled(engine.node(), command).is_err();
+    match ParsedReply::read(reply) {
+        ParsedReply::Error(line) if Table::get().named(Args::from(arguments)).is_ok_and(is_disabled) => {
+            ParsedReply::Disabled(line)
+        }
+        parsed => parsed,
     }
 }
 
@@ -274,8 +280,10 @@ fn unexpected(answer: ParsedReply) -> Response {
 }
 
 pub(super) fn refusal(answer: ParsedReply) -> (StatusCode, String) {
-    let ParsedReply::Error(line) = answer else {
-        return (StatusCode::INTERNAL_SERVER_ERROR, "an unexpected reply".to_owned());
+    let line = match answer {
+        ParsedReply::Error(line) => line,
+        ParsedReply::Disabled(line) => return (StatusCode::FORBIDDEN, line),
+        _ => return (StatusCode::INTERNAL_SERVER_ERROR, "an unexpected reply".to_owned()),
     };
     let status = match line.split(' ').next() {
         Some(
@@ -284,7 +292,6 @@ pub(super) fn refusal(answer: ParsedReply) -> (StatusCode, String) {
         ) => StatusCode::SERVICE_UNAVAILABLE,
         Some("NOPERM" | "NOAUTH") => StatusCode::FORBIDDEN,
         Some("WRONGTYPE") => StatusCode::CONFLICT,
-        Some("ERR") if line.ends_with(DISABLED) => StatusCode::FORBIDDEN,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     (status, line)

@@ -18,6 +18,8 @@ pub(super) enum ParsedReply {
     Page(Bytes, Vec<Bytes>),
     /// The error line.
     Error(String),
+    /// The error line of a command that `--disable-commands` names.
+    Disabled(String),
     /// Any other reply.
     Other,
 }

@@ -69,3 +69,11 @@ fn a_loss_that_a_member_has_seen_does_not_keep_it() {
     world.announce(number, &Announcement { seen_losses, ..Announcement::default() });
     assert!(world.state.is_spare(number));
 }
+
+#[test]
+fn a_state_from_before_a_join_proves_no_removal() {
+    let (mut world, dead) = after_a_crash(3, 3);
+    assert!(!world.state.has_removed(dead) && !world.state.has_removed(NodeNumber(4)));
+    world.apply(StateChange::Remove { number: dead });
+    assert!(world.state.has_removed(dead));
+}

@@ -2,10 +2,11 @@
 
 mod login;
 
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use forebay_origin::internals::{Pem, TlsFiles, Verify, handshake};
+use forebay_origin::internals::{HandshakeError, Pem, TlsCause, TlsFiles, Verify, handshake};
 use forebay_origin::{Diagnostic, KafkaConfig, KafkaTls};
 use forebay_rows::kafka::wire::{WireReader, WireWriter};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -26,8 +27,20 @@ const LONGEST_CONNECT: Duration = Duration::from_secs(10);
 /// The first two bytes of a TLS alert, by which a listener with TLS answers a request without TLS.
 const TLS_ALERT: [u8; 2] = [21, 3];
 
-const CLOSED: &str = "it has closed the connection";
-const SPEAKS_TLS: &str = "it expects TLS";
+/// Why a connection or a request has failed.
+#[derive(Debug, thiserror::Error)]
+enum BrokerError {
+    #[error("it has closed the connection")]
+    Closed,
+    #[error("it expects TLS")]
+    SpeaksTls,
+    #[error(transparent)]
+    Handshake(#[from] HandshakeError),
+    #[error(transparent)]
+    Io(io::Error),
+    #[error("{0}")]
+    Other(String),
+}
 
 trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -75,7 +88,7 @@ impl Broker {
             broker.versions = broker.ask(&ApiVersions).await?;
             match broker.versions.error {
                 0 => Ok(broker),
-                error => Err(in_words(error)),
+                error => Err(BrokerError::Other(in_words(error))),
             }
         };
         within(timeout.min(LONGEST_CONNECT), connecting).await.map_err(|problem| {
@@ -101,7 +114,7 @@ impl Broker {
 
     async fn ask_within<R: Request>(&mut self, request: &R, wait: Duration) -> Result<R::Response, Diagnostic> {
         let asked = within(self.timeout + wait, self.ask(request)).await;
-        asked.map_err(|problem| self.diagnostic("feed-brokers", &problem, "see the broker's log"))
+        asked.map_err(|problem| self.diagnostic("feed-brokers", &problem.to_string(), "see the broker's log"))
     }
 
     /// An error that names the broker.
@@ -109,7 +122,7 @@ impl Broker {
         Diagnostic::unplaced(setting, format!("the broker {}: {problem}", self.name), hint)
     }
 
-    async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Response, String> {
+    async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Response, BrokerError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let is_later = self.supports::<R>();
         let (version, is_compact) =
@@ -120,43 +133,45 @@ impl Broker {
         request.write(writer.tags(), is_later);
         let mut message = (writer.bytes.len() as u32).to_be_bytes().to_vec();
         message.append(&mut writer.bytes);
-        self.wire.write_all(&message).await.map_err(in_words_of)?;
-        self.wire.flush().await.map_err(in_words_of)?;
+        self.wire.write_all(&message).await?;
+        self.wire.flush().await?;
         let response = self.receive().await?;
         let mut reader = if is_compact { WireReader::compact(&response) } else { WireReader::new(&response) };
-        let correlation_id = reader.int32().map_err(|error| error.to_string())?;
+        let correlation_id = reader.int32().map_err(|error| BrokerError::Other(error.to_string()))?;
         if correlation_id != self.correlation_id {
-            return Err("its response belongs to another request".to_owned());
+            return Err(BrokerError::Other("its response belongs to another request".to_owned()));
         }
         let read = reader.tags().and_then(|()| R::read(&mut reader, is_later));
-        read.map_err(|error| format!("its response cannot be read: {error}"))
+        read.map_err(|error| BrokerError::Other(format!("its response cannot be read: {error}")))
     }
 
-    async fn receive(&mut self) -> Result<Vec<u8>, String> {
-        let length = self.wire.read_u32().await.map_err(in_words_of)?;
+    async fn receive(&mut self) -> Result<Vec<u8>, BrokerError> {
+        let length = self.wire.read_u32().await?;
         if length.to_be_bytes().starts_with(&TLS_ALERT) {
-            return Err(SPEAKS_TLS.to_owned());
+            return Err(BrokerError::SpeaksTls);
         }
         let length = length as usize;
         if length > LARGEST_RESPONSE {
-            return Err(format!("its response has {length} bytes, and the limit is {LARGEST_RESPONSE}"));
+            return Err(BrokerError::Other(format!(
+                "its response has {length} bytes, and the limit is {LARGEST_RESPONSE}"
+            )));
         }
         // Memory grows with the received bytes, and not with the announced length.
         let mut response = Vec::new();
-        (&mut self.wire).take(length as u64).read_to_end(&mut response).await.map_err(in_words_of)?;
-        if response.len() == length { Ok(response) } else { Err(CLOSED.to_owned()) }
+        (&mut self.wire).take(length as u64).read_to_end(&mut response).await?;
+        if response.len() == length { Ok(response) } else { Err(BrokerError::Closed) }
     }
 }
 
-async fn within<T>(limit: Duration, asking: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+async fn within<T>(limit: Duration, asking: impl Future<Output = Result<T, BrokerError>>) -> Result<T, BrokerError> {
     let asked = tokio::time::timeout(limit, asking).await;
-    asked.unwrap_or_else(|_| Err(format!("it did not answer within {limit:?}")))
+    asked.unwrap_or_else(|_| Err(BrokerError::Other(format!("it did not answer within {limit:?}"))))
 }
 
-async fn dial(config: &KafkaConfig, name: &str) -> Result<Box<dyn Wire>, String> {
+async fn dial(config: &KafkaConfig, name: &str) -> Result<Box<dyn Wire>, BrokerError> {
     #[expect(clippy::disallowed_methods, reason = "no simulation has Kafka")]
-    let stream = TcpStream::connect(name).await.map_err(in_words_of)?;
-    stream.set_nodelay(true).map_err(in_words_of)?;
+    let stream = TcpStream::connect(name).await?;
+    stream.set_nodelay(true)?;
     let pem = |setting, file: &String| Pem { setting, value: file.clone() };
     let authority = match &config.tls {
         KafkaTls::Off => return Ok(Box::new(stream)),
@@ -170,25 +185,31 @@ async fn dial(config: &KafkaConfig, name: &str) -> Result<Box<dyn Wire>, String>
     Ok(Box::new(handshake(stream, host, Verify::Name, &files).await?))
 }
 
-/// The setting that probably causes a failed connection, and how to correct it. The TLS library's
-/// errors are recognised by their texts.
-fn connect_hint(config: &KafkaConfig, problem: &str) -> (&'static str, &'static str) {
-    let is_closed = problem == CLOSED || problem.contains("reset by peer") || problem.contains("Broken pipe");
-    let is_refused = is_closed || problem.contains("fatal alert");
+/// The setting that probably causes a failed connection, and how to correct it.
+fn connect_hint(config: &KafkaConfig, problem: &BrokerError) -> (&'static str, &'static str) {
+    let cause = match problem {
+        BrokerError::Closed => TlsCause::Closed,
+        BrokerError::Handshake(error) => error.cause,
+        BrokerError::Io(error) => TlsCause::of(error),
+        BrokerError::SpeaksTls | BrokerError::Other(_) => TlsCause::Other,
+    };
+    let is_closed = cause == TlsCause::Closed;
     match config.tls {
-        KafkaTls::Off if problem == SPEAKS_TLS => ("feed-tls", "give --feed-tls on, or a PEM file with its authority"),
+        KafkaTls::Off if matches!(problem, BrokerError::SpeaksTls) => {
+            ("feed-tls", "give --feed-tls on, or a PEM file with its authority")
+        }
         KafkaTls::Off if is_closed => ("feed-tls", "if the listener on this port expects TLS, give --feed-tls on"),
-        _ if problem.contains("UnknownIssuer") => {
+        _ if cause == TlsCause::UnknownIssuer => {
             ("feed-tls", "give --feed-tls FILE, with the authority of the broker's certificate in PEM")
         }
-        _ if problem.contains("invalid peer certificate") => {
+        _ if cause == TlsCause::InvalidCertificate => {
             ("feed-tls", "the broker's certificate must be valid now, and for the host in its address")
         }
-        _ if problem.starts_with("TLS: ") && (is_closed || problem.contains("handshake eof")) => (
+        _ if is_closed && matches!(problem, BrokerError::Handshake(_)) => (
             "feed-tls",
             "if the listener on this port has no TLS, give --feed-tls off, or the port of another listener",
         ),
-        _ if is_refused => (
+        _ if is_closed || cause == TlsCause::Alert => (
             "feed-tls-cert",
             "if the broker asks for a client certificate, give --feed-tls-cert and --feed-tls-key with one that it trusts",
         ),
@@ -200,10 +221,9 @@ fn connect_hint(config: &KafkaConfig, problem: &str) -> (&'static str, &'static 
     }
 }
 
-fn in_words_of(error: std::io::Error) -> String {
-    match error.kind() {
-        std::io::ErrorKind::UnexpectedEof => CLOSED.to_owned(),
-        _ => error.to_string(),
+impl From<io::Error> for BrokerError {
+    fn from(error: io::Error) -> BrokerError {
+        if error.kind() == ErrorKind::UnexpectedEof { BrokerError::Closed } else { BrokerError::Io(error) }
     }
 }
 

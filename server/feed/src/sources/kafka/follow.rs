@@ -230,25 +230,31 @@ impl Follower {
         match from {
             Ok(next) => {
                 self.offsets.resume(next);
-                self.report_missed(catalog, FURTHER_TABLES, server).await
+                self.report_missed(catalog, None, server).await
             }
             Err(reason) => {
                 // If the gap cannot be sent, the next attempt repeats it.
                 self.missed = Some(reason.clone());
                 self.checkpoint.uncover(|_| true);
                 self.offsets.begin(ends_of(ranges), self.last_event + 1);
-                self.report_missed(catalog, &reason, server).await?;
+                self.report_missed(catalog, Some(&reason), server).await?;
                 self.missed = None;
                 Ok(())
             }
         }
     }
 
-    /// Reports a gap for the groups whose earlier changes the feed may have missed.
-    async fn report_missed(&mut self, catalog: &CatalogSnapshot, reason: &str, server: ServerState) -> Result<(), End> {
+    /// Reports a gap for the groups whose earlier changes the feed may have missed. Without an
+    /// `interruption`, the cause is [`FURTHER_TABLES`].
+    async fn report_missed(
+        &mut self,
+        catalog: &CatalogSnapshot,
+        interruption: Option<&str>,
+        server: ServerState,
+    ) -> Result<(), End> {
         let groups = self.checkpoint.lacks(&catalog.covered);
         let is_expected =
-            self.other_history.is_none() && (self.checkpoint.is_new_to(&groups) || reason == FURTHER_TABLES);
+            self.other_history.is_none() && (self.checkpoint.is_new_to(&groups) || interruption.is_none());
         self.checkpoint.covered = catalog.covered.clone();
         if groups.is_empty() {
             return Ok(());
@@ -259,7 +265,7 @@ impl Follower {
         );
         let (reason, after) = match self.other_history.take() {
             Some(reason) => (reason, None),
-            None => (reason, Some(server.snapshot)),
+            None => (interruption.unwrap_or(FURTHER_TABLES), Some(server.snapshot)),
         };
         let checkpoint = self.open_transactions.is_none().then(|| self.memory_of(self.missed.is_some()));
         self.report_gap(Gap { groups, after, reason: reason.to_owned(), is_expected, checkpoint, position: None }).await

@@ -65,7 +65,7 @@ impl Source for Listener {
         let mut listening = Listening::new(control, &catalog, sources, &self.context);
         self.poll_and_tidy(&mut listening).await?;
         // From here on, the feed receives all commits.
-        self.report_missed(&mut listening, &catalog, "the feed starts to listen").await?;
+        self.report_missed(&mut listening, &catalog, Some("the feed starts to listen")).await?;
         self.context.follows();
         Box::pin(self.pump(listener, listening)).await
     }
@@ -130,23 +130,24 @@ impl Listener {
         listening.catalog.note_catalog(&catalog);
         self.checkpoint.uncover(|group| !catalog.covered.contains_key(group));
         if !self.checkpoint.lacks(&catalog.covered).is_empty() {
-            self.report_missed(listening, &catalog, FURTHER_TABLES).await?;
+            self.report_missed(listening, &catalog, None).await?;
         }
         Ok(())
     }
 
-    /// Reports a gap for all groups that the feed has not covered until now.
+    /// Reports a gap for all groups that the feed has not covered until now. Without an
+    /// `interruption`, the cause is [`FURTHER_TABLES`].
     async fn report_missed(
         &mut self,
         listening: &mut Listening,
         catalog: &CatalogSnapshot,
-        reason: &str,
+        interruption: Option<&str>,
     ) -> Result<(), End> {
         let groups = self.checkpoint.lacks(&catalog.covered);
         let is_expected =
-            self.other_history.is_none() && (self.checkpoint.is_new_to(&groups) || reason == FURTHER_TABLES);
+            self.other_history.is_none() && (self.checkpoint.is_new_to(&groups) || interruption.is_none());
         self.checkpoint.covered = catalog.covered.clone();
-        self.begin_gap(listening, groups, reason, is_expected).await
+        self.begin_gap(listening, groups, interruption.unwrap_or(FURTHER_TABLES), is_expected).await
     }
 
     /// Reports a gap for all groups.

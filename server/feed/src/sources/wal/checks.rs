@@ -10,6 +10,7 @@ use forebay_origin::internals::SessionError;
 use forebay_origin::{Feed, Snapshot};
 
 use super::barrier;
+use super::continuity::Missed;
 use super::follow::Follower;
 use super::pump::Stream;
 use super::server::Watched;
@@ -17,7 +18,7 @@ use super::slot::Slot;
 use crate::catalog::tables::{CatalogSnapshot, Scope};
 use crate::catalog::watch::CatalogWatch;
 use crate::change::FeedPosition;
-use crate::runtime::context::{End, FURTHER_TABLES, FeedContext, connection_prefix, is_wanted};
+use crate::runtime::context::{End, FeedContext, connection_prefix, is_wanted};
 use crate::runtime::open_transactions::OpenTransactions;
 use crate::runtime::server_state;
 use crate::runtime::server_state::ServerState;
@@ -170,7 +171,7 @@ impl Follower {
         if !self.checkpoint.lacks(&catalog.covered).is_empty() {
             // The publication now has all tables of these groups, so the feed receives their
             // changes from here on.
-            self.report_missed(&mut stream.control, &catalog, FURTHER_TABLES.into()).await?;
+            self.report_missed(&mut stream.control, &catalog, Missed::further_tables()).await?;
         }
         // Drops former slots that were still in use at the last attempt.
         Slot::drop_all(&mut stream.control, &self.context.config.name, &self.checkpoint.slot).await?;

@@ -30,9 +30,17 @@ const WRITTEN_AT_SHUTDOWN: u64 = 65 << 20;
 #[derive(Debug, Clone)]
 pub(super) struct Missed {
     pub(super) reason: String,
-    /// True if the database may have gone back in time. The same transaction ids may then be used
-    /// again, so earlier snapshots cannot be compared with new ones.
-    pub(super) is_other_history: bool,
+    pub(super) cause: GapCause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum GapCause {
+    /// Nothing has failed: see [`FURTHER_TABLES`].
+    FurtherTables,
+    Interruption,
+    /// The database may have gone back in time. The same transaction ids may then be used again, so
+    /// earlier snapshots cannot be compared with new ones.
+    OtherHistory,
 }
 
 /// The positions that this feed leader has seen in the server's present run.
@@ -75,7 +83,7 @@ impl Follower {
             return Ok(());
         }
         if !self.checkpoint.lacks(&catalog.covered).is_empty() {
-            self.missed.get_or_insert_with(|| FURTHER_TABLES.into());
+            self.missed.get_or_insert_with(Missed::further_tables);
         }
         Slot::drop_all(control, &self.context.config.name, &self.checkpoint.slot).await?;
         Ok(())
@@ -107,7 +115,7 @@ impl Follower {
         (self.checkpoint.run, self.checkpoint.timeline) = (Some(run), timeline);
         if let Some(reason) = reason {
             self.begin_anew();
-            self.missed = Some(Missed { reason: reason.to_owned(), is_other_history: true });
+            self.missed = Some(Missed { reason: reason.to_owned(), cause: GapCause::OtherHistory });
         }
         Ok(())
     }
@@ -171,9 +179,15 @@ impl Known {
     }
 }
 
+impl Missed {
+    pub(super) fn further_tables() -> Missed {
+        Missed { reason: FURTHER_TABLES.to_owned(), cause: GapCause::FurtherTables }
+    }
+}
+
 impl From<String> for Missed {
     fn from(reason: String) -> Self {
-        Missed { reason, is_other_history: false }
+        Missed { reason, cause: GapCause::Interruption }
     }
 }
 

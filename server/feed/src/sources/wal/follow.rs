@@ -12,7 +12,7 @@ use forebay_origin::{Diagnostic, Feed};
 use sqlx::postgres::PgConnection;
 
 use super::checks::Checks;
-use super::continuity::{ANOTHER_READER, Known, Missed};
+use super::continuity::{ANOTHER_READER, GapCause, Known, Missed};
 use super::progress::Progress;
 use super::pump::Stream;
 use super::server::Watched;
@@ -26,7 +26,7 @@ use crate::objects::footprint;
 use crate::objects::usage::Usage;
 use crate::runtime::address::Address;
 use crate::runtime::attempts::{Source, follow_until_closed};
-use crate::runtime::context::{End, FURTHER_TABLES, FeedContext, Spared, connection_prefix, is_wanted};
+use crate::runtime::context::{End, FeedContext, Spared, connection_prefix, is_wanted};
 use crate::runtime::open_transactions::OpenTransactions;
 use crate::runtime::server_state;
 
@@ -348,11 +348,14 @@ impl Follower {
         let groups = self.checkpoint.lacks(&catalog.covered);
         let writers = self.context.ask(OpenTransactions::begin(control, &catalog.definitions, &groups)).await?;
         let now = self.context.ask(server_state::ask(control)).await?.snapshot;
-        let is_expected =
-            !missed.is_other_history && (self.checkpoint.is_new_to(&groups) || missed.reason == FURTHER_TABLES);
+        let is_expected = match missed.cause {
+            GapCause::FurtherTables => true,
+            GapCause::Interruption => self.checkpoint.is_new_to(&groups),
+            GapCause::OtherHistory => false,
+        };
         self.checkpoint.covered = catalog.covered.clone();
         self.open_transactions = OpenTransactions::joined(self.open_transactions.take(), writers);
-        let after = (!missed.is_other_history).then_some(now);
+        let after = (missed.cause != GapCause::OtherHistory).then_some(now);
         self.report_gap(Gap { groups, after, reason: missed.reason, is_expected, checkpoint: None, position: None });
         Ok(())
     }

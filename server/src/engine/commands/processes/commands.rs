@@ -9,7 +9,6 @@ use super::wire::{Findings, Question};
 use crate::base::error::CommandError;
 use crate::command::call::spec::{Flags, Run};
 use crate::command::call::{Call, Flow};
-use crate::command::client::NO_SUCH_CLIENT;
 use crate::command::session::{EntryPort, Session};
 use crate::engine::{Engine, Step};
 use crate::redis::clients::Client;
@@ -52,7 +51,7 @@ impl Engine {
         let (reply, node, now) = (&mut Reply::new(), &self.node, self.node.clock.unix_millis());
         match handler(&mut Call { command, args, keys: &[], session, reply, node, now }) {
             Ok(flow) => Ok((Findings { parts: vec![reply.copy_to_bytes(reply.remaining())], failure: None }, flow)),
-            Err(error) if error.line() == NO_SUCH_CLIENT.as_bytes() => Ok((Findings::default(), Flow::Continue)),
+            Err(CommandError::NoSuchClient) => Ok((Findings::default(), Flow::Continue)),
             Err(error) => Err(error),
         }
     }
@@ -61,7 +60,7 @@ impl Engine {
 /// Joins lists, and adds up counts.
 fn merge(mut parts: Vec<Bytes>, reply: &mut Reply) -> Result<(), CommandError> {
     match parts.first().and_then(|part| part.first()) {
-        None => return Err(CommandError::text(NO_SUCH_CLIENT)),
+        None => return Err(CommandError::NoSuchClient),
         Some(b':') => reply.integer(parts.iter_mut().filter_map(|part| take_number(part, b':')).sum()),
         Some(b'$') => {
             let texts =

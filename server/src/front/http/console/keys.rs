@@ -110,7 +110,7 @@ async fn run(request: &ViewRequest<'_>, arguments: &[&[u8]]) -> Result<ParsedRep
         request.require("select").and_then(|()| request.permit(&[b"SELECT", session.db.to_string().as_bytes()]))?;
     }
     match api::run_in(request.engine, session, arguments).await {
-        error @ ParsedReply::Error(_) => Err(api::refusal(error)),
+        error @ (ParsedReply::Error(_) | ParsedReply::Disabled(_)) => Err(api::refusal(error)),
         reply => Ok(reply),
     }
 }

@@ -18,7 +18,7 @@ use crate::catalog::pace::CheckSchedule;
 use crate::catalog::tables::Scope;
 use crate::catalog::watch::CatalogWatch;
 use crate::change::{FeedChange, FeedEvent, Gap};
-use crate::runtime::context::{End, FURTHER_TABLES};
+use crate::runtime::context::End;
 use crate::runtime::open_transactions::OpenTransactions;
 use crate::sources::kafka::attach::{PartitionReader, Responses};
 use crate::sources::kafka::offsets::TopicPartition;
@@ -381,6 +381,6 @@ impl Follower {
         following.tables.refresh(tables);
         self.checkpoint.uncover(|group| !catalog.covered.contains_key(group));
         let server = self.ask(&mut following.control).await?;
-        self.report_missed(&catalog, FURTHER_TABLES, server).await
+        self.report_missed(&catalog, None, server).await
     }
 }
