@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_advisor::Warnings;
-use forebay_origin::{Feed, Group, Reads, is_query_key};
+use forebay_origin::{Feed, Group, GroupKind, Reads, is_query_key};
 use forebay_origin::{Groups, KeyKind, Origin};
 use forebay_store::{Key, Keyspace, OwnedEntry};
 use forebay_tasks::Tasks;
@@ -96,7 +96,7 @@ impl Cache {
 
     /// True if a read must not rely on an entry of this group without further ado.
     pub fn needs_current_reads(&self, group: &Group) -> bool {
-        let has_barriers = || matches!(group.change_feed(), Some(Feed::Wal | Feed::Notify)) && !group.is_learned();
+        let has_barriers = || matches!(group.change_feed(), Some(Feed::Wal | Feed::Notify)) && group.kind.is_declared();
         group.reads == Reads::Current || self.freshness.bypass.is_on() && has_barriers()
     }
 
@@ -124,6 +124,16 @@ impl Cache {
     /// The groups that this node serves now. `None` without an origin.
     pub fn served_groups(&self) -> Option<Arc<Groups>> {
         self.origin.as_ref().map(|origin| origin.groups())
+    }
+
+    /// The kind of the group with this name. `None` if this node does not serve it.
+    pub fn kind_of_group(&self, name: &str) -> Option<GroupKind> {
+        Some(self.served_groups()?.rules_named(name)?.group.kind)
+    }
+
+    /// True if this node serves the group, and an operator has asked for it.
+    pub fn is_declared(&self, name: &str) -> bool {
+        self.kind_of_group(name).is_some_and(GroupKind::is_declared)
     }
 
     /// The time limit of a load. Zero without an origin.

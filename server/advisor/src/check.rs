@@ -12,7 +12,7 @@ use forebay_origin::internals::{
     preloaded_keys,
 };
 use forebay_origin::{
-    DerivedGroups, Diagnostic, GroupConfig, Origin, OriginConfig, TargetId, TargetRole, WriteStrategy,
+    Cause, DerivedGroups, Diagnostic, GroupConfig, Origin, OriginConfig, TargetId, TargetRole, WriteStrategy,
 };
 
 use futures_util::FutureExt;
@@ -145,18 +145,19 @@ fn prepare(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static,
 
 /// True if the feed only fails to analyse a query that has an error.
 fn repeats_error_of_query(of_feed: &Diagnostic, errors: &[Diagnostic]) -> bool {
-    errors.iter().any(|error| error.group() == of_feed.group() && of_feed.problem.ends_with(&error.problem))
+    let is_same = |error: &Diagnostic| error.group() == of_feed.group() && error.cause() == of_feed.cause();
+    matches!(of_feed.cause(), Some(Cause::Refused(_))) && errors.iter().any(is_same)
 }
 
 /// The warnings about groups with derived rules whose loads scan a large table of the primary.
 pub(crate) async fn scans(config: &OriginConfig, groups: &[GroupConfig]) -> Vec<Diagnostic> {
-    let groups: Vec<GroupConfig> = groups.iter().filter(|it| it.is_auto && !it.is_of_table).cloned().collect();
+    let groups: Vec<GroupConfig> = groups.iter().filter(|it| it.is_auto && !it.kind.is_of_table()).cloned().collect();
     let (Ok(parsed), false) = (ParsedConfig::parse(config, &groups), groups.is_empty()) else { return Vec::new() };
     let checked = check_target(parsed.targets.target(TargetId(0)), &groups, &parsed.loads).await;
     checked
         .into_iter()
         .flat_map(|found| found.advice)
-        .filter(|diagnostic| diagnostic.place.ends_with(".load"))
+        .filter(|diagnostic| diagnostic.subject.as_ref().is_some_and(|subject| subject.setting == "load"))
         .collect()
 }
 
@@ -227,7 +228,7 @@ async fn check_group(group: &GroupConfig, load: &GroupLoad, session: &mut Origin
         Ok((columns, plan)) => {
             found.advice.extend(advice_on_normalised(group, &columns));
             // The group of a table selects by its primary key, and a group without captures has one key.
-            if !group.is_of_table && group.key.names().len() > 0 {
+            if !group.kind.is_of_table() && group.key.names().len() > 0 {
                 found.advice.extend(session.large_scans(&plan).await.iter().map(|scan| advice_on_scan(group, scan)));
             }
         }
@@ -266,10 +267,11 @@ fn advice_on_normalised(group: &GroupConfig, columns: &[LoadedColumn]) -> Option
 }
 
 fn statement_diagnostic(group: &GroupConfig, setting: &'static str, error: SessionError) -> Diagnostic {
+    let cause = error.refusal();
     let (problem, hint) = match error {
         SessionError::Statement { message, hint, .. } => (message, hint),
         SessionError::Unfit { problem, hint } => (problem, hint),
         other => (other.to_string(), String::new()),
     };
-    group.diagnostic(setting, problem, hint)
+    group.diagnostic(setting, problem, hint).caused_by(cause)
 }

@@ -40,7 +40,7 @@ impl Warnings {
 async fn warn(config: OriginConfig, mut watch: GroupsWatch, found: watch::Sender<Vec<Diagnostic>>) {
     let mut findings = GroupFindings::default();
     loop {
-        let all = Vec::from_iter(watch.borrow_and_update().iter().filter(|group| !group.is_learned()).cloned());
+        let all = Vec::from_iter(watch.borrow_and_update().iter().filter(|group| group.kind.is_declared()).cloned());
         let groups = findings.due(&all);
         let is_wanted = |group: &GroupConfig| group.change_feed().is_some() || group.is_secured;
         let Ok(warnings) = review(&config.url, &groups, is_wanted).await else {

@@ -18,7 +18,7 @@ mod runtime;
 mod sources;
 mod status;
 
-pub use catalog::derived::{QueryAnalyzer, RuleKind, is_blind_spot, review};
+pub use catalog::derived::{QueryAnalyzer, RuleKind, review};
 pub use change::{Checkpoint, FeedChange, FeedEvent, FeedPosition, Gap};
 pub use config::FeedConfig;
 pub use forebay_rows::gathered::{

@@ -1,10 +1,11 @@
 //! The health and the counters of a feed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use forebay_origin::Diagnostic;
+use forebay_origin::{Diagnostic, TableName};
 use forebay_rows::gathered::{Affected, AffectedKeys};
 use parking_lot::Mutex;
 
@@ -63,6 +64,8 @@ pub struct FeedStatus {
     pub aside: BTreeSet<String>,
     /// The learned queries that the feed cannot follow, each with the reason. They are not in `excluded`.
     pub refused_queries: Vec<(String, String)>,
+    /// For each declared group, the derived rules that remove every key: the table and the sentence.
+    pub wide_rules: Arc<BTreeMap<String, Vec<(TableName, String)>>>,
     /// The time that the feed has spent on deriving rules and looking up tables.
     pub catalog_read_time: Duration,
     /// The error of the current interruption. Empty while the feed reports changes.
@@ -196,12 +199,8 @@ impl Health {
             return Some((status.excluded.clone(), ASIDE.to_owned()));
         }
         // Otherwise the group's entries are only advice.
-        let place = if status.broken.contains(first) { format!("group \"{first}\".") } else { "feed".to_owned() };
-        let diagnostic = status
-            .diagnostics
-            .iter()
-            .find(|diagnostic| diagnostic.place.starts_with(&place))
-            .or(status.diagnostics.first());
+        let culprit = status.broken.contains(first).then_some(first.as_str());
+        let diagnostic = status.diagnostics.iter().find(|it| it.group() == culprit).or(status.diagnostics.first());
         Some((status.excluded.clone(), diagnostic.map(|diagnostic| diagnostic.problem.clone()).unwrap_or_default()))
     }
 

@@ -3,6 +3,7 @@
 //! | module | content |
 //! |---|---|
 //! | `pattern`, `key_types`, `invalidation` | a group's keys, and the tables whose changes invalidate them |
+//! | `kind` | written groups, groups of tables and learned queries |
 //! | `feed_choice` | the feed of a group that names none |
 //! | `file`, `text` | reading and writing groups files |
 //! | `diagnostics` | checking groups without the databases |
@@ -15,6 +16,7 @@ pub(crate) mod feed_choice;
 pub(crate) mod file;
 pub(crate) mod invalidation;
 pub(crate) mod key_types;
+pub(crate) mod kind;
 pub(crate) mod near_miss;
 pub(crate) mod pattern;
 pub(crate) mod served;
@@ -25,9 +27,10 @@ mod words;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::diagnostic::Diagnostic;
+use crate::config::diagnostic::{Diagnostic, GroupSubject};
 use crate::group::feed_choice::ChosenFeed;
 use crate::group::invalidation::Invalidation;
+use crate::group::kind::GroupKind;
 use crate::group::pattern::KeyPattern;
 use crate::learned::profile::Profile;
 
@@ -192,6 +195,7 @@ impl WriteStrategy {
 pub struct GroupConfig {
     /// The name, unique among the groups.
     pub name: String,
+    pub kind: GroupKind,
     /// The pattern of the keys, such as `product:{id}`. The variable parts, such as `id`, are the
     /// captures.
     pub key: KeyPattern,
@@ -232,8 +236,6 @@ pub struct GroupConfig {
     pub is_auto: bool,
     /// True if `is_auto` holds only because the group has no `invalidated_by`.
     pub is_implied: bool,
-    /// True if `--tables` has made the group.
-    pub is_of_table: bool,
     /// True if `--tables` has found that row-level security applies to the group's table.
     pub is_secured: bool,
     /// For the group of a table: `load` with the schema of each operator. It runs in place of `load`,
@@ -265,6 +267,7 @@ impl GroupConfig {
     pub fn new(name: impl Into<String>, key: KeyPattern, load: impl Into<String>, as_: Shape) -> Self {
         GroupConfig {
             name: name.into(),
+            kind: GroupKind::Written,
             key,
             load: load.into(),
             load_many: None,
@@ -283,7 +286,6 @@ impl GroupConfig {
             invalidated_by: Vec::new(),
             is_auto: false,
             is_implied: false,
-            is_of_table: false,
             is_secured: false,
             qualified_load: None,
             key_types: None,
@@ -307,7 +309,7 @@ impl GroupConfig {
 
     /// True if the group refuses the writes that would hide its rows.
     pub fn guards_rows(&self) -> bool {
-        self.write == WriteStrategy::None && self.read_only != Some(false) && !self.is_learned()
+        self.write == WriteStrategy::None && self.read_only != Some(false) && self.kind.is_declared()
     }
 
     /// True if both load the same values for the same keys.
@@ -322,7 +324,7 @@ impl GroupConfig {
         // No part contains a zero byte, so the joined text is unique.
         let mut parts = vec![key.as_str(), &self.load, self.as_.as_str()];
         parts.extend(self.load_many.as_deref());
-        parts.extend(self.is_learned().then_some(&*self.name));
+        parts.extend(self.kind.has_unique_name().then_some(&*self.name));
         let text = parts.join("\0");
         // FNV-1a, because the standard library's hash can differ between two builds.
         let hash = text
@@ -341,7 +343,9 @@ impl GroupConfig {
     pub fn diagnostic(&self, setting: &'static str, problem: impl Into<String>, hint: impl Into<String>) -> Diagnostic {
         let (line, column) = self.places.of(setting);
         let place = format!("group \"{}\".{setting}", self.name);
-        Diagnostic { file: self.places.file.clone(), line, column, ..Diagnostic::unplaced(place, problem, hint) }
+        let diagnostic =
+            Diagnostic { file: self.places.file.clone(), line, column, ..Diagnostic::unplaced(place, problem, hint) };
+        diagnostic.about(GroupSubject::new(&self.name, self.kind, setting))
     }
 }
 
@@ -349,8 +353,8 @@ impl GroupConfig {
 #[derive(Debug, Clone, Default)]
 pub struct Places {
     pub(crate) file: String,
-    pub(crate) table: (usize, usize),
-    pub(crate) settings: Vec<(&'static str, (usize, usize))>,
+    pub(crate) table: (u32, u32),
+    pub(crate) settings: Vec<(&'static str, (u32, u32))>,
 }
 
 /// A group stays the same when it moves within its file.
@@ -360,16 +364,9 @@ impl PartialEq for Places {
     }
 }
 
-impl Diagnostic {
-    /// The name of the group, if the error is about one of its settings.
-    pub fn group(&self) -> Option<&str> {
-        Some(self.place.strip_prefix("group \"")?.rsplit_once("\".")?.0)
-    }
-}
-
 impl Places {
     /// The line and column of `setting`, or of the group if the file does not have the setting.
-    fn of(&self, setting: &str) -> (usize, usize) {
+    fn of(&self, setting: &str) -> (u32, u32) {
         self.settings.iter().find(|(name, _)| *name == setting).map_or(self.table, |(_, place)| *place)
     }
 }

@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use crate::exclusions::Exclusions;
 use crate::group::key_types::KeyTypes;
+use crate::group::kind::GroupKind;
 use crate::group::pattern::KeyPattern;
 use crate::group::{Feed, GroupConfig, Shape};
 use crate::sql::placeholder::Query;
@@ -67,6 +68,7 @@ impl LearnedQuery {
         let names = Vec::from_iter((1..=Query::parse(sql).ok()?.highest()).map(|number| format!("p{number}")));
         let key = format!("{KEY_PREFIX}{}{{[{}]}}", QueryDigest::of(&self.sql), names.join(","));
         Some(GroupConfig {
+            kind: GroupKind::Learned,
             is_auto: true,
             feed: Some(self.feed),
             key_types: Some(KeyTypes::default()),
@@ -77,18 +79,15 @@ impl LearnedQuery {
 }
 
 impl GroupConfig {
-    pub fn is_learned(&self) -> bool {
-        is_learned_name(&self.name)
-    }
-
     /// The [`LearnedQuery::sql`] of a learned query's group.
     pub fn definition(&self) -> std::borrow::Cow<'_, str> {
         self.profile.as_ref().map_or(self.load.as_str().into(), |profile| profile.definition_of(&self.load).into())
     }
 }
 
-/// True for the name of a learned query's group.
-pub fn is_learned_name(group: &str) -> bool {
+/// True for the names that only learned queries get, so that no declared group collides with one. A
+/// group that exists has a [`GroupKind`].
+pub fn is_reserved_name(group: &str) -> bool {
     group.starts_with(NAME_PREFIX)
 }
 

@@ -124,6 +124,14 @@ pub enum SessionError {
     Unfit { problem: String, hint: String },
 }
 
+impl SessionError {
+    /// The cause for a [`crate::Diagnostic`], if the database has refused the statement.
+    pub fn refusal(&self) -> Option<crate::Cause> {
+        let SessionError::Statement { code, .. } = self else { return None };
+        Some(crate::Cause::Refused(code.clone()))
+    }
+}
+
 /// Refuses columns with equal names, unless the shape needs no names.
 pub(crate) fn refuse_equal_names(shape: Shape, names: &[&str]) -> Result<(), SessionError> {
     let is_second = |(at, name): &(usize, &&str)| names[..*at].iter().filter(|other| other == name).count() == 1;

@@ -165,7 +165,7 @@ impl Agreement {
         reported: Vec<String>,
         saved_tables: Option<SavedTables>,
     ) -> Agreement {
-        let (of_tables, own): (_, Vec<_>) = groups.iter().cloned().partition(|group| group.is_of_table);
+        let (of_tables, own): (_, Vec<_>) = groups.iter().cloned().partition(|group| group.kind.is_of_table());
         let file = file::OwnFile::of(own.clone());
         let sources = Sources { own, tables: of_tables, withheld, ..Sources::default() };
         let withheld = withheld::WithheldRows::default();

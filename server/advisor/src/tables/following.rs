@@ -6,9 +6,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use forebay_feed::is_blind_spot;
 use forebay_origin::internals::SessionError;
-use forebay_origin::{Diagnostic, Feed, GroupConfig, OriginConfig, length};
+use forebay_origin::{Cause, Diagnostic, Feed, GroupConfig, OriginConfig, length};
 
 use super::PLACE;
 use super::table_group::TableGroup;
@@ -72,7 +71,7 @@ pub(super) async fn follow_policies(
         let examined = forebay_feed::examine(config, &auto).await?;
         // After a passing error, the feed itself tries again.
         if examined.diagnostics.is_empty() || examined.is_unfinished {
-            table.has_blind_spots = examined.advice.iter().any(is_blind_spot);
+            table.has_blind_spots = examined.advice.iter().any(|advice| advice.cause() == Some(&Cause::BlindSpot));
             [table.group] = auto;
             if table.has_blind_spots {
                 limit_lifetime(&mut table.group);

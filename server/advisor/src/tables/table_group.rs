@@ -1,7 +1,9 @@
 //! The group of a table, such as `users:{id}` with `SELECT * FROM public.users WHERE id = $1`.
 
 use forebay_origin::internals::Spelling;
-use forebay_origin::{Diagnostic, GroupConfig, Invalidation, KeyPattern, KeyTypes, PatternError, Shape, TableName};
+use forebay_origin::{
+    Diagnostic, GroupConfig, GroupKind, Invalidation, KeyPattern, KeyTypes, PatternError, Shape, TableName,
+};
 use serde::{Deserialize, Serialize};
 
 use super::relation::{Column, OWN_GROUP, Relation};
@@ -103,7 +105,7 @@ fn group(relation: &Relation, own: &[GroupConfig]) -> Result<GroupConfig, Diagno
     let heirs = relation.heirs.iter().cloned().map(|(schema, name)| TableName { schema: Some(schema), name });
     let tables = [table].into_iter().chain(heirs);
     group.invalidated_by = tables.map(|table| Invalidation { table, ..rule(relation) }).collect();
-    (group.is_of_table, group.is_secured) = (true, relation.is_secured);
+    (group.kind, group.is_secured) = (GroupKind::Table, relation.is_secured);
     group.key_types = Some(KeyTypes::of(relation.key().iter().map(|column| column.type_name.as_str())));
     Ok(group)
 }

@@ -42,7 +42,6 @@ mod walk;
 pub use kinds::RuleKind;
 
 pub use analyzer::QueryAnalyzer;
-pub use deriver::is_blind_spot;
 pub(crate) use deriver::{Deriver, is_analysed, is_passing};
 pub(crate) use needs::Need;
 pub use review::review;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use forebay_origin::{Derived, DerivedGroups, Diagnostic, GroupConfig, TableName, is_learned_name};
+use forebay_origin::{Derived, DerivedGroups, Diagnostic, GroupConfig, TableName};
 
 use super::tables::CatalogSnapshot;
 
@@ -29,7 +29,8 @@ pub(crate) fn covered(catalog: &CatalogSnapshot) -> DerivedGroups {
 pub(crate) fn refuse(catalog: &mut CatalogSnapshot, groups: &[GroupConfig], tables: &BTreeSet<TableName>, why: &str) {
     for table in tables {
         let names = catalog.tables.get(table).map(|table| &table.groups);
-        let users = groups.iter().filter(|it| it.is_learned() && names.is_some_and(|names| names.contains(&it.name)));
+        let users =
+            groups.iter().filter(|it| it.kind.needs_coverage() && names.is_some_and(|names| names.contains(&it.name)));
         let problem = format!("the change feed cannot follow `{table}`: {why}");
         catalog.diagnostics.extend(users.map(|group| group.diagnostic("invalidated_by", problem.clone(), "")));
     }
@@ -53,5 +54,5 @@ pub(crate) fn refused(
 }
 
 pub(crate) fn is_about_query(diagnostic: &Diagnostic) -> bool {
-    diagnostic.group().is_some_and(is_learned_name)
+    diagnostic.subject.as_ref().is_some_and(|subject| !subject.kind.is_declared())
 }

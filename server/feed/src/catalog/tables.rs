@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_origin::internals::{Accepted, Filter, Refinement, SessionError, quoted, session_error};
-use forebay_origin::is_learned_name;
 use forebay_origin::{
-    Derived, DerivedGroups, Diagnostic, Feed, GroupConfig, Invalidation, Refresh, TableName, WriteStrategy, nearest,
+    Cause, Derived, DerivedGroups, Diagnostic, Feed, GroupConfig, GroupKind, Invalidation, Refresh, TableName,
+    WriteStrategy, nearest,
 };
 use forebay_rows::mapping::{ColumnFact, Mapping, TableFacts};
 use sqlx::Row;
@@ -22,16 +22,12 @@ use super::definitions::{Definitions, Object, SUM, Uses, words_of};
 use super::derived::{Deriver, Need, is_analysed, is_passing};
 use super::profiles::{self, CheckedProfile};
 use crate::objects::identity::{Identities, Member};
-use found::{Found, FoundColumn};
+use found::{Flaw, Found, FoundColumn};
 use queries::{COLUMNS, TABLES};
 pub(crate) use update::{CachedCatalog, Scope};
 
 /// How often one catalog snapshot derives rules, while migrations alter their tables.
 const DERIVATIONS: usize = 3;
-
-/// The words by which [`is_of_former_table`] recognizes a problem.
-pub(crate) const NO_TABLE: &str = "there is no table";
-const NO_COLUMN: &str = "has no column";
 
 /// The tables of all groups that use one feed.
 #[derive(Debug, Clone, Default)]
@@ -44,6 +40,8 @@ pub(crate) struct CatalogSnapshot {
     pub(crate) derived: DerivedGroups,
     /// The same for the learned queries.
     pub(crate) learned: DerivedGroups,
+    /// The kind of each group.
+    pub(crate) kinds: BTreeMap<String, GroupKind>,
     /// The types of the columns, and how keys spell their values.
     pub(crate) facts: TableFacts,
     /// The tables that the feed can follow, with their schemas.
@@ -203,7 +201,8 @@ impl CatalogSnapshot {
         for (name, table) in &self.tables {
             let stamp = stamp_of(name, table);
             for group in &table.groups {
-                match self.covered.get_mut(group).map(|description| (is_learned_name(group), description)) {
+                let is_query = self.kinds.get(group).is_some_and(|kind| !kind.is_declared());
+                match self.covered.get_mut(group).map(|description| (is_query, description)) {
                     // A query gets one checksum for all its tables, so that the checkpoint stays small.
                     Some((true, description)) => {
                         description[0] = format!("{:x}", SUM.checksum([&*description[0], &stamp].concat().as_bytes()));
@@ -251,6 +250,7 @@ impl CatalogSnapshot {
         let missing_index =
             |table: &TableName, columns: &[String]| found.get(&table.to_string())?.missing_index(columns);
         for group in groups {
+            catalog.kinds.insert(group.name.clone(), group.kind);
             let (diagnostics_before, advice_before) = (catalog.diagnostics.len(), catalog.advice.len());
             catalog.diagnostics.extend(deriver.obstacle(group));
             catalog.advice.extend(deriver.advice(group, missing_index));
@@ -262,7 +262,7 @@ impl CatalogSnapshot {
             let mut derived = deriver.derived(group, remarks);
             derived.keying.has_group_index = needs_group_index(group, found, feed);
             let derived = Some(derived).filter(|derived| *derived != Derived::default());
-            let rules = if group.is_learned() { &mut catalog.learned } else { &mut catalog.derived };
+            let rules = if group.kind.needs_coverage() { &mut catalog.learned } else { &mut catalog.derived };
             rules.extend(derived.map(|derived| (group.name.clone(), Arc::new(derived))));
             if catalog.diagnostics.len() == diagnostics_before {
                 let of = |named: &Invalidation| describe(group, named, found.get(&named.table.to_string()), feed);
@@ -284,21 +284,25 @@ impl CatalogSnapshot {
     }
 
     fn check_table(&mut self, group: &GroupConfig, named: &Invalidation, table: Option<&Found>, feed: Feed) {
-        let diagnostic = |problem: String, hint: String| group.diagnostic("invalidated_by", problem, hint);
+        let diagnostic =
+            |problem: String, hint: String| group.diagnostic("invalidated_by", problem, hint).of_table(&named.table);
         let Some(table) = table else {
             let hint = match named.table.schema {
                 Some(_) => "is it spelled as in the database, and is it in this database?",
                 None => "is it spelled as in the database? write schema.table if it is not in the search path",
             };
-            return self.diagnostics.push(diagnostic(format!("{NO_TABLE} `{}`", named.table), hint.to_owned()));
+            return self.diagnostics.push(
+                diagnostic(format!("there is no table `{}`", named.table), hint.to_owned())
+                    .caused_by(Cause::MissingName),
+            );
         };
-        let diagnostic = |problem, hint| table.with_fix(diagnostic(problem, hint));
+        let of_flaw = |Flaw { problem, hint, fix }| diagnostic(problem, hint).fixed_by(fix);
         if let Some((problem, hint)) = table.unfit(feed) {
             return self.diagnostics.push(diagnostic(problem, hint));
         }
-        if let Some((problem, hint)) = table.unpublishable().filter(|_| feed == Feed::Wal) {
+        if let Some(flaw) = table.unpublishable().filter(|_| feed == Feed::Wal) {
             self.unpublishable.insert(table.full_name());
-            return self.diagnostics.push(diagnostic(problem, hint));
+            return self.diagnostics.push(of_flaw(flaw));
         }
         let advice =
             table.advice_on_upgrades().filter(|_| feed == Feed::Wal).map(|(problem, hint)| diagnostic(problem, hint));
@@ -313,7 +317,7 @@ impl CatalogSnapshot {
             let Some(column) = table.column(name) else {
                 let known: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
                 let (problem, hint) = no_column(&named.table, name, &known);
-                self.diagnostics.push(diagnostic(problem, hint));
+                self.diagnostics.push(diagnostic(problem, hint).caused_by(Cause::MissingName));
                 continue;
             };
             let advice = if named.columns.contains(name) {
@@ -321,11 +325,10 @@ impl CatalogSnapshot {
             } else {
                 table.advice_on_relevant(column, feed).filter(|_| !group.is_auto)
             };
-            self.advise(advice.map(|(problem, hint)| diagnostic(problem, hint)));
+            self.advise(advice.map(of_flaw));
         }
         if !named.relevant.is_empty() && feed == Feed::Wal && !table.is_full && !group.is_auto {
-            let (problem, hint) = table.advice_on_rows();
-            self.advice.push(diagnostic(problem, hint));
+            self.advice.push(of_flaw(table.advice_on_rows()));
         }
         let followed = self.tables.entry(table.full_name()).or_insert_with(|| Table {
             oid: table.oid,
@@ -418,14 +421,15 @@ pub(crate) fn no_column(table: &TableName, name: &str, known: &[&str]) -> (Strin
         Some(meant) => format!("did you mean `{meant}`?"),
         None => format!("its columns are {}", known.join(", ")),
     };
-    (format!("`{table}` {NO_COLUMN} `{name}`"), hint)
+    (format!("`{table}` has no column `{name}`"), hint)
 }
 
 /// True if a migration has dropped or renamed a table of `--tables`, or its key. The node is about
 /// to remove or replace that group, so the error needs no warning.
 pub(crate) fn is_of_former_table(diagnostic: &Diagnostic, groups: &[GroupConfig]) -> bool {
-    let is_missing = diagnostic.problem.starts_with(NO_TABLE) || diagnostic.problem.contains(NO_COLUMN);
-    is_missing && groups.iter().find(|group| group.has_diagnostic(diagnostic)).is_none_or(|group| group.is_of_table)
+    let is_missing = diagnostic.cause() == Some(&Cause::MissingName);
+    is_missing
+        && groups.iter().find(|group| group.has_diagnostic(diagnostic)).is_none_or(|group| group.kind.is_of_table())
 }
 
 /// The tables that a group names, and the words of its queries.

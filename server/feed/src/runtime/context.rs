@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use forebay_origin::internals::{Database, SessionError, session_error};
-use forebay_origin::is_learned_name;
 use forebay_origin::{DerivedGroups, Diagnostic, Feed, GroupConfig, GroupsWatch, without_repeated_fixes};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -78,12 +77,26 @@ pub(crate) struct FeedContext {
     derived: watch::Sender<Arc<DerivedGroups>>,
     /// The rules of the learned queries that the last catalog snapshot covers.
     learned: DerivedGroups,
+    announced: Announced,
     pub(crate) health: Arc<Health>,
     pub(crate) closing: CancellationToken,
     /// The number of failures in a row.
     failures: u32,
     following_since: Option<Instant>,
     logged: Mutex<LogOnce>,
+}
+
+/// The two parts of [`ChangeFeed::derived`], which change at different times.
+#[derive(Debug, Default)]
+struct Announced {
+    declared: DerivedGroups,
+    learned: DerivedGroups,
+}
+
+impl Announced {
+    fn joined(&self) -> Arc<DerivedGroups> {
+        Arc::new(self.declared.clone().into_iter().chain(self.learned.clone()).collect())
+    }
 }
 
 /// An event that waits to be taken, with its share of the memory.
@@ -183,6 +196,7 @@ impl FeedContext {
             ownership: Ownership::default(),
             verifier: Arc::clone(&verifier),
             derived: deriving,
+            announced: Announced::default(),
             aside_changes: config.aside.watch(),
             queue: Queue::new(events, config.max_bytes),
             config,
@@ -258,19 +272,15 @@ impl FeedContext {
     }
 
     /// Moves the rules of a catalog snapshot's declared groups to [`ChangeFeed::derived`].
-    pub(crate) fn announce_rules(&self, catalog: &mut CatalogSnapshot) {
-        let mut rules = std::mem::take(&mut catalog.derived);
-        rules
-            .extend(DerivedGroups::clone(&self.derived.borrow()).into_iter().filter(|(name, _)| is_learned_name(name)));
-        self.derived.send_replace(Arc::new(rules));
+    pub(crate) fn announce_rules(&mut self, catalog: &mut CatalogSnapshot) {
+        self.announced.declared = std::mem::take(&mut catalog.derived);
+        self.derived.send_replace(self.announced.joined());
     }
 
-    fn announce_learned(&self) {
-        let mut rules = DerivedGroups::clone(&self.derived.borrow());
-        rules.retain(|name, _| !is_learned_name(name));
-        rules.extend(self.learned.clone());
-        if rules != **self.derived.borrow() {
-            self.derived.send_replace(Arc::new(rules));
+    fn announce_learned(&mut self) {
+        if self.announced.learned != self.learned {
+            self.announced.learned = self.learned.clone();
+            self.derived.send_replace(self.announced.joined());
         }
     }
 
@@ -296,7 +306,7 @@ impl FeedContext {
         let mut groups = self.groups.clone();
         let has_new_queries = async {
             while groups.changed().await.is_ok() {
-                if groups.borrow().iter().any(GroupConfig::is_learned) {
+                if groups.borrow().iter().any(|group| group.kind.needs_coverage()) {
                     return true;
                 }
             }
@@ -469,7 +479,10 @@ impl FeedContext {
         let delayed = groups.iter().filter(is_delayed).map(|group| &*group.name).collect();
         let refused = learned::refused(catalog, &self.learned, &delayed);
         self.health.update(|status| status.refused_queries = refused);
-        let own = groups.iter().filter(|group| group.change_feed() == Some(feed) && !group.is_learned());
+        let own = groups.iter().filter(|group| group.change_feed() == Some(feed) && group.kind.is_declared());
+        let wide_rules = own.clone().map(|group| (group.name.clone(), self.deriver.wide_rules(group).to_vec()));
+        let wide_rules = Arc::new(wide_rules.filter(|(_, rules)| !rules.is_empty()).collect());
+        self.health.update(|status| status.wide_rules = wide_rules);
         let excluded = own.filter(|group| !catalog.covered.contains_key(&group.name));
         let faulty = BTreeSet::from_iter(catalog.diagnostics.iter().filter_map(Diagnostic::group));
         let broken = excluded.clone().filter(|group| faulty.contains(&*group.name));
@@ -489,7 +502,7 @@ impl FeedContext {
     pub(crate) fn refuse_without_tables(&self, catalog: &CatalogSnapshot) -> End {
         let (problem, groups) = ("there is no table that the feed can follow", Arc::clone(&self.groups.borrow()));
         let is_quiet = |diagnostic| learned::is_about_query(diagnostic) || is_of_former_table(diagnostic, &groups);
-        let has_declared = catalog.uses.iter().any(|(group, _)| !is_learned_name(group));
+        let has_declared = catalog.kinds.values().any(|kind| kind.is_declared());
         if has_declared && (catalog.diagnostics.is_empty() || !catalog.diagnostics.iter().all(is_quiet)) {
             return self.refuse(Diagnostic::unplaced("feed", problem, "see the errors of the groups"));
         }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::group::invalidation::TableName;
+use crate::group::kind::GroupKind;
 use crate::logging::text::on_one_line;
 
 /// One error of a configuration.
@@ -14,9 +16,9 @@ pub struct Diagnostic {
     /// The file as the user named it. Empty for an error outside of files, such as in a flag.
     pub file: String,
     /// The line, from 1. 0 without a file.
-    pub line: usize,
+    pub line: u32,
     /// The column in characters, from 1. 0 without a file.
-    pub column: usize,
+    pub column: u32,
     /// The setting, such as `group "product".ttl` or `origin`.
     pub place: String,
     pub problem: String,
@@ -24,6 +26,37 @@ pub struct Diagnostic {
     pub hint: String,
     /// The statements that solve it, for [`crate::script_of`]. The pointer keeps results small.
     pub fix: Arc<Vec<String>>,
+    /// `None` unless the error is about a setting of a group. Code decides by it, never by the texts.
+    pub subject: Option<Box<GroupSubject>>,
+}
+
+/// The part of a group that a [`Diagnostic`] is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupSubject {
+    pub name: String,
+    pub kind: GroupKind,
+    /// The key in a groups file, such as `load`.
+    pub setting: String,
+    /// The table whose rule is costly or impossible.
+    pub table: Option<TableName>,
+    pub cause: Option<Cause>,
+}
+
+/// The causes of a group's errors that code distinguishes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Cause {
+    /// A rule names a table or a column that does not exist.
+    MissingName,
+    /// The query depends on something whose changes no feed reports.
+    BlindSpot,
+    /// The database has refused a statement of the group with this error code.
+    Refused(String),
+}
+
+impl GroupSubject {
+    pub(crate) fn new(name: &str, kind: GroupKind, setting: &str) -> GroupSubject {
+        GroupSubject { name: name.to_owned(), kind, setting: setting.to_owned(), table: None, cause: None }
+    }
 }
 
 impl Diagnostic {
@@ -34,6 +67,35 @@ impl Diagnostic {
 
     pub fn fixed_by(self, fix: Vec<String>) -> Self {
         Diagnostic { fix: fix.into(), ..self }
+    }
+
+    pub(crate) fn about(self, subject: GroupSubject) -> Self {
+        Diagnostic { subject: Some(Box::new(subject)), ..self }
+    }
+
+    /// Names the table of a group's error.
+    pub fn of_table(mut self, table: &TableName) -> Self {
+        if let Some(subject) = &mut self.subject {
+            subject.table = Some(table.clone());
+        }
+        self
+    }
+
+    /// Names the cause of a group's error.
+    pub fn caused_by(mut self, cause: impl Into<Option<Cause>>) -> Self {
+        if let Some(subject) = &mut self.subject {
+            subject.cause = cause.into();
+        }
+        self
+    }
+
+    /// The name of the group, if the error is about one of its settings.
+    pub fn group(&self) -> Option<&str> {
+        Some(&self.subject.as_ref()?.name)
+    }
+
+    pub fn cause(&self) -> Option<&Cause> {
+        self.subject.as_ref()?.cause.as_ref()
     }
 
     /// The text of an error that does not stop the command.
@@ -121,7 +183,7 @@ mod tests {
             place: "group \"product\".ttl".into(),
             problem: "`10 parsecs` is not a length of time".into(),
             hint: "write a number and a unit, such as \"10m\"".into(),
-            fix: Default::default(),
+            ..Diagnostic::default()
         };
         assert_eq!(
             diagnostic.to_string(),

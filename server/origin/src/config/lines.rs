@@ -29,10 +29,11 @@ impl<'t> Lines<'t> {
     }
 
     /// Line and column of a byte offset. Both count from 1, and the column counts characters.
-    pub fn place_of(&self, offset: usize) -> (usize, usize) {
+    pub fn place_of(&self, offset: usize) -> (u32, u32) {
         let before = self.text.get(..offset).unwrap_or(self.text);
         let line = self.starts.partition_point(|start| *start <= before.len());
-        (line, before[self.starts[line - 1]..].chars().count() + 1)
+        let column = before[self.starts[line - 1]..].chars().count() + 1;
+        (line.try_into().unwrap_or(u32::MAX), column.try_into().unwrap_or(u32::MAX))
     }
 
     /// Returns an error that shows the line and the column at which the range `at` starts. `place`

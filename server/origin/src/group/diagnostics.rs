@@ -7,7 +7,7 @@ use crate::config::diagnostic::Diagnostic;
 use crate::group::pattern::PatternIndex;
 use crate::group::text::quoted;
 use crate::group::{Feed, GroupConfig, MAX_GROUPS, Reads, Shape, WriteStrategy};
-use crate::learned::NAME_PREFIX;
+use crate::learned::{NAME_PREFIX, is_reserved_name};
 use crate::sql::placeholder::Query;
 
 /// Returns the errors that show without a database. [`crate::read_groups`] finds the warnings.
@@ -71,7 +71,7 @@ pub fn conflicts_among(groups: &[GroupConfig]) -> Vec<Diagnostic> {
         diagnostics.push(group.diagnostic("name", problem, "combine some of them"));
     }
     for (index, group) in groups.iter().enumerate() {
-        if group.is_learned() {
+        if is_reserved_name(&group.name) {
             let problem = format!("names that begin with {NAME_PREFIX} are reserved");
             diagnostics.push(group.diagnostic("name", problem, "choose another name"));
         }

@@ -51,7 +51,7 @@ impl FeedChoices {
 impl GroupConfig {
     /// True if the group needs a feed, and names none. `--tables` chooses the feeds of its groups.
     pub fn leaves_feed_open(&self) -> bool {
-        self.has_rules() && self.feed.is_none() && !self.is_of_table
+        self.has_rules() && self.feed.is_none() && !self.kind.is_of_table()
     }
 
     /// True if the group asks for no invalidation, and limits the age of its values itself.

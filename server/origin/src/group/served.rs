@@ -181,14 +181,14 @@ impl Served {
 impl Groups {
     /// The groups that take the place of these.
     pub(crate) fn replaced_by(&self, version: u64, served: Vec<Arc<Served>>) -> Groups {
-        let declared = served.partition_point(|served| !served.rules.group.is_learned());
+        let declared = served.partition_point(|served| served.rules.group.kind.is_declared());
         let digest = |place: usize| Some((QueryDigest::of_key(served[place].rules.group.key.prefix())?, place));
         let covers_queries =
             |feed| served[declared..].iter().any(|it| it.rules.is_covered() && it.rules.group.feed == Some(feed));
         let patterns = served[..declared].iter().map(|served| (served.id, &served.rules.group.key));
         let user_of = |feed| served.iter().position(|served| served.rules.group.change_feed() == Some(feed));
         let groups = || served.iter().map(|served| &*served.rules.group);
-        let without_feed = groups().filter(|group| group.is_of_table && group.change_feed().is_none());
+        let without_feed = groups().filter(|group| group.kind.is_of_table() && group.change_feed().is_none());
         Groups {
             version,
             declared,
@@ -321,7 +321,7 @@ impl Groups {
 
     /// As [`Self::user_of`], but ignores learned queries without rules, because nodes do not answer them.
     pub fn answered_user_of(&self, feed: Feed) -> Option<&Group> {
-        self.user_of(feed).filter(|first| !first.is_learned() || self.covers_queries(feed))
+        self.user_of(feed).filter(|first| !first.kind.needs_coverage() || self.covers_queries(feed))
     }
 
     /// The rules of all groups in their order.

@@ -50,7 +50,7 @@ impl GroupConfig {
                 set(setting, &Quoted(statement));
             }
         }
-        if !self.is_implied && (self.has_rules() || !self.is_of_table) {
+        if !self.is_implied && (self.has_rules() || !self.kind.is_of_table()) {
             let tables = self.invalidated_by.iter().map(|table| Quoted(&table.to_string()).to_string());
             let list = format!("[{}]", tables.collect::<Vec<_>>().join(", "));
             set("invalidated_by", &if self.is_auto { "\"auto\"" } else { &list });

@@ -12,6 +12,12 @@ impl Rules {
             None => self.group.invalidated_by.iter().map(|rule| sentence(rule, &self.group.key)).collect(),
         }
     }
+
+    /// The rules by hand that remove every key: the table and the sentence of each.
+    pub fn wide_rules(&self) -> impl Iterator<Item = (&crate::TableName, String)> {
+        let wide = self.group.invalidated_by.iter().filter(|rule| rule.columns.is_empty());
+        wide.map(|rule| (&rule.table, sentence(rule, &self.group.key)))
+    }
 }
 
 fn sentence(rule: &Invalidation, pattern: &KeyPattern) -> String {

@@ -13,9 +13,10 @@ use tokio::sync::Semaphore;
 use super::results::Found;
 use crate::group::GroupConfig;
 use crate::group::key_types::KeyTypes;
+use crate::group::kind::GroupKind;
 use crate::group::usage::GroupUsage;
+use crate::learned::join_result;
 use crate::learned::wire_result::WireResult;
-use crate::learned::{is_learned_name, join_result};
 use crate::load::errors::GroupErrors;
 use crate::load::memory::LoadMemory;
 use crate::load::results::{KeyProblem, QueryLimits, largest_batch};
@@ -45,6 +46,7 @@ const SEVERAL_ROWS: &str = "the query returned several rows for one key. To get 
 #[derive(Debug)]
 pub struct GroupLoad {
     pub(crate) name: Arc<str>,
+    kind: GroupKind,
     load: LoadQuery,
     /// The statement that applies the settings of the group's profile.
     pub(crate) settings: Option<Arc<Statement>>,
@@ -52,7 +54,7 @@ pub struct GroupLoad {
     /// The types of the last plan. They outlast it, because they are needed during outages, too.
     pub(crate) key_types: ArcSwapOption<KeyTypes>,
     /// True if only a new definition may widen the types, after a check of the existing keys.
-    is_of_table: bool,
+    has_fixed_types: bool,
     /// The time of the group's last invalidation, whose cause may be a migration. At first, the
     /// time of its creation, because a former group may have prepared the same statements.
     pub(crate) invalidated_at: Mutex<Instant>,
@@ -78,11 +80,12 @@ impl GroupLoad {
     ) -> Result<Self, QueryError> {
         Ok(GroupLoad {
             name: group.name.as_str().into(),
+            kind: group.kind,
             load: load_query(group)?,
             settings: group.profile.as_ref().map(|profile| Arc::new(Statement::new(profile.statement()))),
             plan: Mutex::new(None),
             key_types: ArcSwapOption::from_pointee(group.key_types.clone()),
-            is_of_table: group.key_types.is_some(),
+            has_fixed_types: group.key_types.is_some(),
             invalidated_at: Mutex::new(Instant::now()),
             warned_of_single_queries: AtomicBool::new(false),
             memory,
@@ -126,7 +129,7 @@ impl GroupLoad {
         });
         let plan = Arc::new(plan?);
         self.take_key_types(&plan);
-        let is_single = !plan.is_batched() && self.load.query.highest() > 0 && !is_learned_name(&self.name);
+        let is_single = !plan.is_batched() && self.load.query.highest() > 0 && self.kind.is_declared();
         if is_single && !self.warned_of_single_queries.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 group = %self.name,
@@ -145,7 +148,7 @@ impl GroupLoad {
     fn take_key_types(&self, plan: &Plan) {
         if let Plan::Postgres(plan) = plan {
             let types = match self.key_types.load_full() {
-                Some(known) if self.is_of_table => plan.key_types().within(&known),
+                Some(known) if self.has_fixed_types => plan.key_types().within(&known),
                 _ => plan.key_types(),
             };
             self.key_types.store(Some(Arc::new(types)));
@@ -226,9 +229,9 @@ impl GroupLoad {
     fn known_plan(&self) -> Option<Arc<Plan>> {
         let plan = self.plan.lock();
         // The feed reports a new function for a learned query, whose misses can be minutes apart.
-        let is_learned = is_learned_name(&self.name);
+        let is_reported = self.kind.needs_coverage();
         let is_fresh =
-            |made: Instant| made.elapsed() < PLAN_LIFETIME || is_learned && made > *self.invalidated_at.lock();
+            |made: Instant| made.elapsed() < PLAN_LIFETIME || is_reported && made > *self.invalidated_at.lock();
         plan.as_ref().filter(|(made, _)| is_fresh(*made)).map(|(_, plan)| Arc::clone(plan))
     }
 
@@ -299,8 +302,8 @@ fn load_query(group: &GroupConfig) -> Result<LoadQuery, QueryError> {
         many,
         shape: group.as_,
         key: group.key.clone(),
-        refuses_secrets: group.is_of_table && group.load.starts_with("SELECT * "),
-        has_columns: group.is_learned(),
+        refuses_secrets: group.kind.is_of_table() && group.load.starts_with("SELECT * "),
+        has_columns: group.kind.describes_columns(),
         profile: group.profile.clone(),
     })
 }

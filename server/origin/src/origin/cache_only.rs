@@ -33,7 +33,7 @@ impl CacheOnlyGroup {
 
     /// The setting that allows the writes that hide the group's rows.
     pub fn opt_in(&self) -> &'static str {
-        if self.0.rules.group.is_of_table { "--tables-read-only=false" } else { "read_only = false" }
+        if self.0.rules.group.kind.is_of_table() { "--tables-read-only=false" } else { "read_only = false" }
     }
 
     /// Counts a write that has hidden a row, and returns the new count.

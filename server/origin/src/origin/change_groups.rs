@@ -56,7 +56,7 @@ impl Origin {
         async move {
             let mut batchers = self.batchers.lock().await;
             let before = self.groups.load_full();
-            let declared = &groups[..groups.partition_point(|group| !group.is_learned())];
+            let declared = &groups[..groups.partition_point(|group| group.kind.is_declared())];
             let diagnostics =
                 if before.iter().eq(declared) { Vec::new() } else { diagnostics_of(&self.config, declared) };
             if !diagnostics.is_empty() {
@@ -224,7 +224,8 @@ impl Origin {
         }
         let is_unfollowed = group.change_feed().is_some() && batchers.unfollowed.groups.contains(&group.name);
         let derived = group.change_feed().and_then(|feed| batchers.derived[feed as usize].get(&group.name)).cloned();
-        let of_node = self.config.stale_if_error.filter(|_| group.reads == Reads::Cached && !group.is_learned());
+        let of_node =
+            self.config.stale_if_error.filter(|_| group.reads == Reads::Cached && !group.kind.needs_coverage());
         Rules {
             stale_if_error: group.stale_if_error.or(of_node).filter(|allowed| !allowed.is_zero()),
             unfollowed_ttl: is_unfollowed.then_some(self.config.feed_down_ttl),

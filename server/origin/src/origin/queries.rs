@@ -112,7 +112,7 @@ impl Origin {
     }
 
     pub(super) fn targets_of(&self, rules: &Rules) -> &Arc<Targets> {
-        if rules.group.is_learned() { self.targets_of_queries() } else { &self.targets }
+        if rules.group.kind.is_untrusted() { self.targets_of_queries() } else { &self.targets }
     }
 
     pub(super) fn targets_of_queries(&self) -> &Arc<Targets> {

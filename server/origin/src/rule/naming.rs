@@ -25,6 +25,7 @@ pub struct Refinement {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Naming {
     pub group: String,
+    pub kind: crate::GroupKind,
     pattern: KeyPattern,
     open: Open,
     fixed: BTreeMap<usize, String>,
@@ -34,7 +35,14 @@ pub struct Naming {
 impl Naming {
     pub fn of(group: &GroupConfig, rule: &Invalidation) -> Naming {
         let Refinement { fixed, folds, .. } = rule.refinement.clone();
-        Naming { group: group.name.clone(), pattern: group.key.clone(), open: rule.open, fixed, folds }
+        Naming {
+            group: group.name.clone(),
+            kind: group.kind,
+            pattern: group.key.clone(),
+            open: rule.open,
+            fixed,
+            folds,
+        }
     }
 
     /// True if the names are those of parts.

@@ -17,7 +17,7 @@ use forebay_cluster::MemberStatus;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, Fact, StateChange, Subject};
 use forebay_feed::{Barrier, Checkpoint, FeedEvent, FeedPosition, Gap, Lookups, Visibility};
-use forebay_origin::is_learned_name;
+use forebay_origin::is_reserved_name;
 use forebay_origin::{DerivedGroups, Feed, Unfollowed, Xid};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
@@ -189,7 +189,7 @@ impl EventHandler {
                             ?groups,
                             "changes may have been missed, so all entries of these groups are invalidated: {reason}"
                         );
-                    } else if !groups.iter().all(|group| is_learned_name(group)) {
+                    } else if groups.iter().any(|group| handler.driver.cache.is_declared(group)) {
                         info!(
                             feed = feed_name,
                             ?groups,
@@ -222,7 +222,7 @@ impl EventHandler {
         };
         if before != *after {
             self.apply_with(&|batch| {
-                batch.groups.extend(derived::rekeyed(&before, &after));
+                batch.groups.extend(derived::rekeyed(&self.driver.cache, &before, &after));
                 batch.derived.push((feed, Arc::clone(&after)));
             })
             .await;
@@ -295,7 +295,7 @@ impl EventHandler {
         }
         if let Some(groups) = self.driver.cache.served_groups() {
             // A removed query's name is never reused, so it needs no counter in the cluster's state.
-            next.groups.retain(|name| !is_learned_name(name) || groups.rules_named(name).is_some());
+            next.groups.retain(|name| !is_reserved_name(name) || groups.rules_named(name).is_some());
         }
         let invalidated = next.groups.clone();
         match self.driver.cache.core.member() {
@@ -322,7 +322,14 @@ impl EventHandler {
         }
         self.record_invalidation(&invalidated);
         for group in invalidated {
-            announce::reload(&self.driver.cache.pubsub, &group).await;
+            self.announce_reload(&group).await;
+        }
+    }
+
+    /// Tells the subscribers of a declared group that any of its keys may have changed.
+    async fn announce_reload(&self, group: &str) {
+        if self.driver.cache.is_declared(group) {
+            announce::reload(&self.driver.cache.pubsub, group).await;
         }
     }
 

@@ -186,7 +186,7 @@ fn has_unfollowed_topics(origin: &Origin) -> bool {
 /// True for a group that is aside, and for an excluded group of `--tables`.
 fn may_be_followed_soon(cache: &Cache, group: &GroupConfig) -> bool {
     let status = group.change_feed().map(|feed| status_of(cache, feed)).unwrap_or_default();
-    status.aside.contains(&group.name) || group.is_of_table && status.excluded.contains(&group.name)
+    status.aside.contains(&group.name) || group.kind.is_of_table() && status.excluded.contains(&group.name)
 }
 
 /// The status of a feed. A feed that cannot be opened counts as starting.

@@ -160,6 +160,6 @@ fn comparable(rules: &Rules, value: Option<Value>) -> Option<Value> {
 fn feed_of(rules: &Rules) -> Option<Feed> {
     let has_no_ttl = rules.group.ttl.is_none() && !rules.lacks_ttl();
     let is_complete = has_no_ttl || rules.derived.as_ref().is_some_and(|derived| derived.is_complete);
-    let is_refused = rules.group.is_learned() && !rules.is_covered();
+    let is_refused = rules.group.kind.needs_coverage() && !rules.is_covered();
     rules.group.change_feed().filter(|feed| *feed != Feed::Kafka && is_complete && !is_refused)
 }

@@ -212,7 +212,7 @@ impl Change {
         own: &GroupSets,
         wanted: &ApplyGroups,
     ) -> Result<Change, GroupsError> {
-        let (tables, configured): (Vec<_>, Vec<_>) = present.into_iter().partition(|group| group.is_of_table);
+        let (tables, configured): (Vec<_>, Vec<_>) = present.into_iter().partition(|group| group.kind.is_of_table());
         let before = match state.groups().map(|agreed| &*agreed.text).or(file::shared(state).map(|(_, text)| text)) {
             Some(text) if is_agreed && state.groups().is_some() => {
                 GroupSets { groups: configured, sets: sets_in(text) }
@@ -378,7 +378,7 @@ pub fn differences(before: &[GroupConfig], after: &[GroupConfig]) -> AppliedGrou
         }
     }
     let names = BTreeSet::from_iter(after.iter().map(|group| &group.name));
-    let is_gone = |group: &&GroupConfig| !group.is_of_table && !names.contains(&group.name);
+    let is_gone = |group: &&GroupConfig| !group.kind.is_of_table() && !names.contains(&group.name);
     found.removed = before.iter().filter(is_gone).map(|group| group.name.clone()).collect();
     found
 }

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use forebay_cluster::state::{ClusterState, Fact, Subject};
-use forebay_origin::is_learned_name;
-use forebay_origin::{Derived, DerivedGroups, Feed};
+use forebay_origin::{Derived, DerivedGroups, Feed, GroupKind};
+
+use crate::cache::Cache;
 
 /// The most bytes of the rules in words. A fact has at most 1 MiB.
 const MAX_WORDS: usize = 400 << 10;
@@ -44,11 +45,13 @@ pub(crate) fn fitting(mut groups: Arc<DerivedGroups>) -> Arc<DerivedGroups> {
 }
 
 /// The groups whose keying differs, and the learned queries that the feed has begun or ceased to cover.
-pub(crate) fn rekeyed(before: &DerivedGroups, after: &DerivedGroups) -> BTreeSet<String> {
+pub(crate) fn rekeyed(cache: &Cache, before: &DerivedGroups, after: &DerivedGroups) -> BTreeSet<String> {
     let keying =
         |groups: &DerivedGroups, group: &str| groups.get(group).map(|it| it.keying.clone()).unwrap_or_default();
-    let has_other_coverage =
-        |group: &str| is_learned_name(group) && before.contains_key(group) != after.contains_key(group);
+    let has_other_coverage = |group: &str| {
+        before.contains_key(group) != after.contains_key(group)
+            && cache.kind_of_group(group).is_some_and(GroupKind::needs_coverage)
+    };
     let is_rekeyed = |group: &&String| keying(before, group) != keying(after, group) || has_other_coverage(group);
     before.keys().chain(after.keys()).filter(is_rekeyed).cloned().collect()
 }

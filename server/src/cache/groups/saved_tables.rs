@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crc::{CRC_32_ISCSI, Crc};
 use forebay_advisor::{ServedTables, TableSelection, WithheldTable};
 use forebay_cluster::{Release, files};
-use forebay_origin::{Exclusions, GroupConfig, KeyTypes, Traces, parse_groups};
+use forebay_origin::{Exclusions, GroupConfig, GroupKind, KeyTypes, Traces, parse_groups};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -102,7 +102,7 @@ fn parse(bytes: &[u8]) -> Option<(String, ServedTables, Traces)> {
     let Content { selection, groups, withheld, traces } = serde_json::from_str(json).ok().filter(|_| is_intact)?;
     let group = |SavedGroup { toml, is_secured, key_types, qualified_load }| {
         let group = parse_groups(&toml, FILE).ok()?.pop()?;
-        Some(GroupConfig { is_of_table: true, is_secured, key_types, qualified_load, ..group })
+        Some(GroupConfig { kind: GroupKind::Table, is_secured, key_types, qualified_load, ..group })
     };
     Some((selection, ServedTables::of(groups.into_iter().map(group).collect::<Option<_>>()?, withheld), traces))
 }

@@ -100,7 +100,7 @@ fn listed(group: &GroupConfig, derived: Option<&Derived>) -> ListedGroup {
         shape: group.as_.as_str().to_owned(),
         ttl: group.ttl.map_or_else(|| "none".to_owned(), length),
         toml: group.to_toml() + &comments,
-        is_of_table: group.is_of_table,
+        is_of_table: group.kind.is_of_table(),
     }
 }
 

@@ -79,5 +79,5 @@ fn group_of_row(origin: &Origin, key: &[u8]) -> Option<GroupId> {
         WriteStrategy::None => rules.group.change_feed().is_some() || rules.group.read_only == Some(true),
         strategy => strategy != WriteStrategy::Behind,
     };
-    (kind == KeyKind::Row && is_in_database && !rules.group.is_learned()).then_some(groups.matches(key)?.group)
+    (kind == KeyKind::Row && is_in_database && rules.group.kind.is_declared()).then_some(groups.matches(key)?.group)
 }

@@ -135,7 +135,9 @@ impl<'r> Reader<'r> {
     fn accepts(&self, db: u16, key: &[u8]) -> bool {
         let is_row = |groups: &&Arc<Groups>| belongs_to_the_database(self.snapshots, groups, db, key);
         let Some(groups) = self.groups.as_ref().filter(is_row) else { return true };
-        let Some(table) = groups.rules_of(key).filter(|it| self.may_hold && it.group.is_of_table) else { return false };
+        let Some(table) = groups.rules_of(key).filter(|it| self.may_hold && it.group.kind.is_of_table()) else {
+            return false;
+        };
         if self.are_copies {
             self.is_void.set(true);
             return false;

@@ -194,7 +194,7 @@ impl Findings {
             self.add(Level::Error, &problem, "Correct its rules with `forebay check`, and run `forebay groups verify`");
         }
         let diagnostics: Vec<&Diagnostic> = feeds.iter().flat_map(|(_, status)| &status.diagnostics).collect();
-        self.emptied_groups(node, origin, &diagnostics);
+        self.emptied_groups(node, origin, &feeds);
         let (others, mut solvable): (Vec<&Diagnostic>, _) =
             diagnostics.into_iter().partition(|diagnostic| diagnostic.fix.is_empty());
         let scans = if feeds.is_empty() { Vec::new() } else { node.cache.warnings.missing_indexes() };
@@ -228,7 +228,7 @@ impl Findings {
             }
             if status.last_hiding_write.is_some_and(|at| at.elapsed() < REPORT_PERIOD) && group.read_only != Some(true)
             {
-                let setting = if group.is_of_table { "--tables-read-only=false" } else { "read_only = false" };
+                let setting = if group.kind.is_of_table() { "--tables-read-only=false" } else { "read_only = false" };
                 let problem =
                     format!("Clients have written keys of the group `{}`, which hides their rows", group.name);
                 let advice = format!(

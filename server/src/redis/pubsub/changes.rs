@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_origin::is_learned_name;
 
 use super::PubSub;
 use super::channels::ChannelKind;
@@ -20,10 +19,9 @@ const LONGEST_WAIT: Duration = Duration::from_millis(250);
 
 /// True if a subscriber may wait for the group's changes.
 pub fn is_awaited(pubsub: &PubSub, group: &str) -> bool {
-    !is_learned_name(group)
-        && [CHANGED, RELOAD]
-            .iter()
-            .any(|prefix| pubsub.channels.has_audience(ChannelKind::Plain, [prefix, group].concat().as_bytes()))
+    [CHANGED, RELOAD]
+        .iter()
+        .any(|prefix| pubsub.channels.has_audience(ChannelKind::Plain, [prefix, group].concat().as_bytes()))
 }
 
 /// Announces changed keys.
@@ -33,9 +31,7 @@ pub async fn changed(pubsub: &PubSub, group: &str, keys: &[Bytes]) {
 
 /// Announces a change whose keys are not all known.
 pub async fn reload(pubsub: &PubSub, group: &str) {
-    if !is_learned_name(group) {
-        announce(pubsub, &[RELOAD, group].concat(), &[group]).await;
-    }
+    announce(pubsub, &[RELOAD, group].concat(), &[group]).await;
 }
 
 /// Waits for the listeners before the feed confirms the change. If this node crashes earlier, the

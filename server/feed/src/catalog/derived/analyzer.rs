@@ -73,7 +73,7 @@ impl QueryAnalyzer {
     /// # Errors
     /// When Postgres does not answer or refuses the query, and when the query is too complex.
     pub(super) async fn walk(&mut self, group: &GroupConfig) -> Result<Walked, SessionError> {
-        let limit = if group.is_learned() { TIME_LIMIT_OF_QUERY } else { TIME_LIMIT };
+        let limit = if group.kind.is_untrusted() { TIME_LIMIT_OF_QUERY } else { TIME_LIMIT };
         let late = |_| SessionError::Unreachable(format!("no answer within {limit:?}"));
         tokio::time::timeout(limit, self.ask_and_walk(group)).await.map_err(late)?
     }
@@ -119,7 +119,7 @@ impl QueryAnalyzer {
         let parsed = Parsed { tree, captures: captures.collect(), role, has_relative_time, has_profile };
         // Such a group works with a function as a blind spot, so the function must not stop its
         // feed.
-        let accepts_blind_spots = group.ttl.is_some() || group.is_of_table;
+        let accepts_blind_spots = group.ttl.is_some() || group.kind.is_of_table();
         let is_risky = |usage: &Use| usage.is_in_function && !usage.tables.iter().all(|table| table.is_easy_to_follow);
         let mut walked = match walk(&parsed, schema, true) {
             Ok(walked) if !(accepts_blind_spots && walked.uses.iter().any(is_risky)) => walked,

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use forebay_origin::QueriesConfig;
 use forebay_origin::internals::{Name, SessionError};
-use forebay_origin::{Derived, Diagnostic, Feed, GroupConfig, Keying, TableName};
+use forebay_origin::{Cause, Derived, Diagnostic, Feed, GroupConfig, Keying, TableName};
 
 use super::analyzer::QueryAnalyzer;
 use super::lists;
@@ -25,7 +25,7 @@ const NO_PRIVILEGE: &str = "42501";
 const LOCKED: &str = "55P03";
 
 const COMPLETED: &str = "the list of invalidated_by is incomplete, so these rules apply in addition:";
-const BLIND: &str = "the result can change without a change of its tables, because of";
+
 const BY_HAND: &str = "name the tables in a list, such as invalidated_by = [\"products(id)\"]";
 
 /// A feed reads no changes during a catalog snapshot. So it derives further learned queries only
@@ -73,7 +73,7 @@ impl Deriver {
     }
 
     pub(crate) fn has_time_for(&self, group: &GroupConfig) -> bool {
-        !group.is_learned() || !self.time_for_queries.is_zero()
+        !group.kind.is_untrusted() || !self.time_for_queries.is_zero()
     }
 
     /// Forgets all groups but those of `groups` that use `feed`.
@@ -115,7 +115,7 @@ impl Deriver {
         let remark = |Diagnostic { problem, hint, .. }: &Diagnostic| {
             if hint.is_empty() { problem.clone() } else { format!("{problem}; {hint}") }
         };
-        let has_words = !group.is_learned();
+        let has_words = group.kind.is_declared();
         let sentences = if has_words && self.failure(group).is_none() { sentences.clone() } else { Vec::new() };
         Derived {
             keying: Keying { forms: forms.clone(), ..keying },
@@ -123,6 +123,11 @@ impl Deriver {
             remarks: remarks.filter(|_| has_words).map(remark).collect(),
             is_complete: blind_spots.is_empty(),
         }
+    }
+
+    /// The derived rules that remove every key: the table and the sentence of each.
+    pub(crate) fn wide_rules(&self, group: &GroupConfig) -> &[(TableName, String)] {
+        self.analysis(group).map_or(&[], |analysis| &analysis.wide_rules)
     }
 
     /// The privileges that the role of a query with a profile needs.
@@ -145,7 +150,8 @@ impl Deriver {
 
     /// Derives the rules of each group. The sum of its definitions must have been computed before.
     pub(crate) async fn derive(&mut self, groups: &[(&GroupConfig, u64)]) {
-        let (learned, declared): (Vec<_>, Vec<_>) = groups.iter().copied().partition(|(group, _)| group.is_learned());
+        let (learned, declared): (Vec<_>, Vec<_>) =
+            groups.iter().copied().partition(|(group, _)| group.kind.is_untrusted());
         let url_of_queries = self.queries.url.clone().unwrap_or_else(|| self.url.clone());
         for (groups, url) in [(declared, self.url.clone()), (learned, url_of_queries)] {
             if groups.first().is_some_and(|(group, _)| self.has_time_for(group)) {
@@ -156,7 +162,9 @@ impl Deriver {
 
     async fn derive_at(&mut self, url: &str, groups: &[(&GroupConfig, u64)]) {
         let mut analyzer = QueryAnalyzer::connect(url).await;
-        if let Some(analyzer) = analyzer.as_mut().ok().filter(|_| groups.iter().any(|(group, _)| group.is_learned())) {
+        if let Some(analyzer) =
+            analyzer.as_mut().ok().filter(|_| groups.iter().any(|(group, _)| group.kind.is_untrusted()))
+        {
             analyzer.exclude(&self.queries.exclusions);
         }
         for (group, sum) in groups {
@@ -168,7 +176,7 @@ impl Deriver {
                 Ok(analyzer) => analyzer.walk(group).await,
                 Err(error) => Err(error.clone()),
             };
-            if group.is_learned() {
+            if group.kind.is_untrusted() {
                 self.time_for_queries = self.time_for_queries.saturating_sub(began.elapsed());
                 walked = walked
                     .and_then(|it| self.refusal(&it).map_or(Ok(it), |reason| Err(SessionError::unfit(reason, ""))));
@@ -214,7 +222,7 @@ impl Deriver {
         let attempt = self.attempts.get(&group.name).filter(|attempt| attempt.group.is_auto)?;
         let (analysis, failure) = (attempt.analysis.as_ref()?, &attempt.failure);
         let (problem, hint) = match failure {
-            Some(error) if group.is_learned() => (error.to_string(), String::new()),
+            Some(error) if !group.kind.is_declared() => (error.to_string(), String::new()),
             Some(SessionError::Statement { code, message, .. }) if code == NO_PRIVILEGE && message.contains("temp") => {
                 (
                     format!("the rules cannot be derived from the query: {message}"),
@@ -222,7 +230,7 @@ impl Deriver {
                 )
             }
             Some(error) => (format!("the rules cannot be derived from the query: {error}"), String::new()),
-            None if !analysis.blind_spots.is_empty() && group.ttl.is_none() && !group.is_of_table => {
+            None if !analysis.blind_spots.is_empty() && group.ttl.is_none() && !group.kind.is_of_table() => {
                 (blind_spots(analysis), format!("give the group a `ttl`, or {BY_HAND}"))
             }
             None if analysis.rules.is_empty() => (
@@ -231,7 +239,11 @@ impl Deriver {
             ),
             None => return None,
         };
-        Some(group.diagnostic("invalidated_by", problem, hint))
+        Some(
+            group
+                .diagnostic("invalidated_by", problem, hint)
+                .caused_by(failure.as_ref().and_then(SessionError::refusal)),
+        )
     }
 
     /// The reasons why the group's rules are costly or incomplete. `missing_index` returns the
@@ -246,21 +258,30 @@ impl Deriver {
             let statement = missing_index(table, columns)?;
             let columns = columns.iter().map(|column| Name(column).to_string()).collect::<Vec<_>>().join(", ");
             let problem = format!("`{table}` has no index on {columns}, so each reverse query reads the whole table");
-            Some(group.diagnostic("invalidated_by", problem, format!("run: {statement};")).fixed_by(vec![statement]))
+            Some(
+                group
+                    .diagnostic("invalidated_by", problem, format!("run: {statement};"))
+                    .of_table(table)
+                    .fixed_by(vec![statement]),
+            )
         });
-        let is_blind = !analysis.blind_spots.is_empty() && group.is_of_table;
+        let is_blind = !analysis.blind_spots.is_empty() && group.kind.is_of_table();
         let hint = "if its result changes, write a group with a `ttl` for this table";
         let hidden = analysis.hidden.iter().map(|table| hides_all_rows(group, table));
         indexes
             .chain(hidden)
-            .chain(is_blind.then(|| group.diagnostic("invalidated_by", blind_spots(analysis), hint)))
+            .chain(
+                is_blind.then(|| {
+                    group.diagnostic("invalidated_by", blind_spots(analysis), hint).caused_by(Cause::BlindSpot)
+                }),
+            )
             .collect()
     }
 }
 
 /// True if a feed analyses the group's query. The list of a plain table is always complete.
 pub(crate) fn is_analysed(group: &GroupConfig) -> bool {
-    group.is_auto || !group.is_of_table
+    group.is_auto || !group.kind.is_of_table()
 }
 
 /// The rules of the query, unless the group's list covers it.
@@ -284,12 +305,7 @@ pub(crate) fn is_passing(failure: &SessionError) -> bool {
     }
 }
 
-/// True for the advice that a query depends on something whose changes no feed reports.
-pub fn is_blind_spot(advice: &Diagnostic) -> bool {
-    advice.problem.starts_with(BLIND)
-}
-
 fn blind_spots(analysis: &Analysis) -> String {
     let spots: Vec<&str> = analysis.blind_spots.iter().map(String::as_str).collect();
-    format!("{BLIND} {}", spots.join(" and "))
+    format!("the result can change without a change of its tables, because of {}", spots.join(" and "))
 }

@@ -27,7 +27,7 @@ pub fn review<'a>(
         let is_derived = |group: &GroupConfig| group.is_auto && group.change_feed().is_some();
         let groups: Vec<&GroupConfig> = groups
             .iter()
-            .filter(|group| (!group.is_of_table || group.is_secured) && !is_derived(group) && is_wanted(group))
+            .filter(|group| (!group.kind.is_of_table() || group.is_secured) && !is_derived(group) && is_wanted(group))
             .collect();
         if groups.is_empty() {
             return Ok(findings);

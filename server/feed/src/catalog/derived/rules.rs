@@ -23,6 +23,8 @@ pub struct Analysis {
     pub(crate) forms: BTreeSet<(usize, Form)>,
     /// The rules in words.
     pub sentences: Vec<String>,
+    /// The tables of the rules that remove every key, each with its sentence.
+    pub(crate) wide_rules: Vec<(TableName, String)>,
     /// The parts of the query whose changes no feed reports.
     pub blind_spots: BTreeSet<String>,
     /// The tables of which row-level security hides every row.
@@ -81,6 +83,9 @@ impl Analysis {
             let rule = Invalidation { table: table.full_name(), ..rule.clone() };
             let sentence = sentence(group, &rule, path, uses);
             if !self.sentences.contains(&sentence) {
+                if rule.is_of_whole_group() && !rule.is_void() {
+                    self.wide_rules.push((rule.table.clone(), sentence.clone()));
+                }
                 self.sentences.push(sentence);
             }
             if !self.rules.contains(&rule) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use forebay_origin::internals::{Spelling, create_index, quoted};
-use forebay_origin::{Diagnostic, Feed, GroupConfig, Invalidation, TableName};
+use forebay_origin::{Feed, GroupConfig, Invalidation, TableName};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
@@ -68,6 +68,13 @@ pub(super) struct FoundColumn {
     pub(super) may_identify: bool,
 }
 
+/// A problem of a table, with a hint and the statements that solve it, if any do.
+pub(super) struct Flaw {
+    pub(super) problem: String,
+    pub(super) hint: String,
+    pub(super) fix: Vec<String>,
+}
+
 impl Found {
     pub(super) fn read(row: &PgRow) -> Result<Self, sqlx::Error> {
         let tables = |schemas: &str, names: &str| {
@@ -117,7 +124,7 @@ impl Found {
         }
         if !self.has_identity {
             // `--tables` chooses triggers for such a table.
-            return !group.is_of_table;
+            return !group.kind.is_of_table();
         }
         let columns = || rule.columns.iter().filter_map(|name| self.column(name));
         let names_keys = columns().all(|it| !it.is_unknown_to(Feed::Wal) && self.spelling_of_type(it).fits(rule));
@@ -166,10 +173,11 @@ impl Found {
     }
 
     /// The reason why Postgres would refuse updates of the table if it were published, with a hint.
-    pub(super) fn unpublishable(&self) -> Option<(String, String)> {
+    pub(super) fn unpublishable(&self) -> Option<Flaw> {
         let table = self.full_name();
         let full = self.identity_hint();
-        let (cause, hint) = match self.columns.iter().find(|column| column.is_virtual && column.in_any_identity) {
+        let in_identity = self.columns.iter().find(|column| column.is_virtual && column.in_any_identity);
+        let (cause, hint) = match in_identity {
             Some(column) => (
                 format!("has the virtual column `{}` in its replica identity", column.name),
                 "make the column STORED, use the primary key as the replica identity, or write feed = \"notify\""
@@ -183,7 +191,7 @@ impl Found {
         };
         let problem =
             format!("`{table}` {cause}: once it is published, the database refuses to update it and to delete from it");
-        Some((problem, hint))
+        Some(Flaw { problem, hint, fix: if in_identity.is_some() { Vec::new() } else { self.identity_fix() } })
     }
 
     /// A warning if the publication would stop the table's updates after an upgrade, with a hint.
@@ -200,7 +208,7 @@ impl Found {
     }
 
     /// The reason why a change of the table may invalidate all keys, with a hint.
-    pub(super) fn advice(&self, column: &FoundColumn, named: &Invalidation, feed: Feed) -> Option<(String, String)> {
+    pub(super) fn advice(&self, column: &FoundColumn, named: &Invalidation, feed: Feed) -> Option<Flaw> {
         let table = self.full_name();
         if column.is_unknown_to(feed) {
             let problem = format!(
@@ -208,7 +216,7 @@ impl Found {
                  `{table}` invalidates every key of the group",
                 column.name
             );
-            return Some((problem, computed_hint(column).to_owned()));
+            return Some(Flaw { problem, hint: computed_hint(column).to_owned(), fix: Vec::new() });
         }
         if !self.spelling_of_type(column).fits(named) {
             let problem = format!(
@@ -221,28 +229,28 @@ impl Found {
                  invalidate every key",
                 quoted(&named.table)
             );
-            return Some((problem, hint));
+            return Some(Flaw { problem, hint, fix: Vec::new() });
         }
         if feed == Feed::Wal && !self.is_uniform {
             let problem = format!(
                 "the partitions of `{table}` do not have the replica identity of the table itself, so any change \
                  invalidates every key of the group"
             );
-            return Some((problem, self.identity_hint()));
+            return Some(self.flaw_of_identity(problem));
         }
         if feed == Feed::Wal && !column.in_identity {
             let problem = format!(
                 "old rows of `{table}` come without the column `{}`, so an update or a delete invalidates every key of the group",
                 column.name
             );
-            return Some((problem, self.identity_hint()));
+            return Some(self.flaw_of_identity(problem));
         }
         None
     }
 
     /// The reason why every update invalidates keys, even if it does not change this column, with a
     /// hint.
-    pub(super) fn advice_on_relevant(&self, column: &FoundColumn, feed: Feed) -> Option<(String, String)> {
+    pub(super) fn advice_on_relevant(&self, column: &FoundColumn, feed: Feed) -> Option<Flaw> {
         column.is_unknown_to(feed).then(|| {
             let problem = format!(
                 "the column `{}` is computed from others, and the feed does not get its values, so every update of \
@@ -250,27 +258,29 @@ impl Found {
                 column.name,
                 self.full_name()
             );
-            (problem, computed_hint(column).to_owned())
+            Flaw { problem, hint: computed_hint(column).to_owned(), fix: Vec::new() }
         })
     }
 
     /// The reason why every update invalidates keys, even if it changes none of the columns that
     /// `invalidated_by` names, with a hint.
-    pub(super) fn advice_on_rows(&self) -> (String, String) {
+    pub(super) fn advice_on_rows(&self) -> Flaw {
         let table = self.full_name();
         let problem = format!(
             "the write-ahead log does not have the old values of all columns of `{table}`, so every update invalidates \
              keys, even if it changes none of the named columns"
         );
-        (problem, self.identity_hint())
+        self.flaw_of_identity(problem)
     }
 
-    /// Adds the statements to an error that `REPLICA IDENTITY FULL` solves.
-    pub(super) fn with_fix(&self, diagnostic: Diagnostic) -> Diagnostic {
-        match self.plan.as_ref().filter(|plan| !plan.is_harmful && diagnostic.hint.ends_with(&self.identity_hint())) {
-            Some(plan) => diagnostic.fixed_by(plan.lacking.iter().map(Member::statement).collect()),
-            None => diagnostic,
-        }
+    /// A problem that `REPLICA IDENTITY FULL` solves.
+    fn flaw_of_identity(&self, problem: String) -> Flaw {
+        Flaw { problem, hint: self.identity_hint(), fix: self.identity_fix() }
+    }
+
+    fn identity_fix(&self) -> Vec<String> {
+        let plan = self.plan.iter().filter(|plan| !plan.is_harmful);
+        plan.flat_map(|plan| plan.lacking.iter().map(Member::statement)).collect()
     }
 
     fn identity_hint(&self) -> String {

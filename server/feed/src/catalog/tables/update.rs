@@ -62,6 +62,7 @@ impl CatalogSnapshot {
         self.advice.extend(further.advice);
         self.unpublishable.extend(further.unpublishable);
         self.uses.extend(further.uses);
+        self.kinds.extend(further.kinds);
         Arc::make_mut(&mut self.definitions).extend(Arc::unwrap_or_clone(further.definitions));
         (self.to_alter, self.retry_after) = (further.to_alter, further.retry_after);
         self.is_unfinished |= further.is_unfinished;
@@ -80,6 +81,7 @@ impl CatalogSnapshot {
         self.diagnostics.retain(is_of_kept);
         self.advice.retain(is_of_kept);
         self.uses.retain(|(group, _)| is_kept(group));
+        self.kinds.retain(|group, _| is_kept(group));
         for group in groups {
             self.derived.remove(group);
             self.learned.remove(group);

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use forebay_origin::internals::{Form, Query, SessionError, Spelling};
-use forebay_origin::{Derived, Feed, GroupConfig, Invalidation, Keying, TableName};
+use forebay_origin::{Cause, Derived, Feed, GroupConfig, Invalidation, Keying, TableName};
 use forebay_rows::mapping::{BoundRelation, Column, ColumnFact, Mapping, Relation};
 
 use super::changes::ChangeTable;
 use super::database::SqliteDatabase;
 use super::schema::{Comparison, QueryInputs, SqliteColumn, SqliteTable};
 use super::triggers::FollowedTable;
-use crate::catalog::tables::{CatalogSnapshot, NO_TABLE, no_column};
+use crate::catalog::tables::{CatalogSnapshot, no_column};
 
 /// SQLite's name for the opened file.
 const SCHEMA: &str = "main";
@@ -25,6 +25,19 @@ pub(super) struct SqliteCatalog {
     tables: BTreeMap<String, FollowedTable>,
 }
 
+/// Why the feed cannot cover a group.
+enum Obstacle {
+    /// A rule names a table or a column that does not exist. It has the problem and a hint.
+    MissingName(String, String),
+    Failed(SessionError),
+}
+
+impl From<SessionError> for Obstacle {
+    fn from(error: SessionError) -> Obstacle {
+        Obstacle::Failed(error)
+    }
+}
+
 impl SqliteCatalog {
     pub(super) async fn make(database: &mut SqliteDatabase, groups: &[GroupConfig]) -> Result<Self, SessionError> {
         database.reload_schema().await?;
@@ -33,16 +46,19 @@ impl SqliteCatalog {
             if group.change_feed() != Some(Feed::Notify) {
                 continue;
             }
-            let (problem, hint) = match note_catalog.cover(database, group).await {
+            let (problem, hint, cause) = match note_catalog.cover(database, group).await {
                 Ok(invalidated_by) => {
                     covered.push(GroupConfig { invalidated_by, ..group.clone() });
                     continue;
                 }
-                Err(SessionError::Unfit { problem, hint }) => (problem, hint),
-                Err(SessionError::Statement { message, hint, .. }) => (message, hint),
-                Err(error) => return Err(error),
+                Err(Obstacle::MissingName(problem, hint)) => (problem, hint, Some(Cause::MissingName)),
+                Err(Obstacle::Failed(SessionError::Unfit { problem, hint })) => (problem, hint, None),
+                Err(Obstacle::Failed(SessionError::Statement { code, message, hint })) => {
+                    (message, hint, Some(Cause::Refused(code)))
+                }
+                Err(Obstacle::Failed(error)) => return Err(error),
             };
-            note_catalog.catalog.diagnostics.push(group.diagnostic("invalidated_by", problem, hint));
+            note_catalog.catalog.diagnostics.push(group.diagnostic("invalidated_by", problem, hint).caused_by(cause));
         }
         note_catalog.catalog.mapping = Mapping::of(&covered, Feed::Notify);
         Ok(note_catalog)
@@ -70,7 +86,7 @@ impl SqliteCatalog {
         &mut self,
         database: &mut SqliteDatabase,
         group: &GroupConfig,
-    ) -> Result<Vec<Invalidation>, SessionError> {
+    ) -> Result<Vec<Invalidation>, Obstacle> {
         let mut derived = Derived::default();
         let mut rules = if group.is_auto {
             derive(database, group).await?
@@ -82,8 +98,8 @@ impl SqliteCatalog {
             *rule = respell(rule, &followed.table)?;
             followed.columns.extend(rule.columns.iter().cloned());
             add_facts(&mut self.catalog, &mut derived.keying, rule, &followed.table);
-            let advice =
-                imprecision(rule, &followed.table).map(|problem| group.diagnostic("invalidated_by", problem, ""));
+            let advice = imprecision(rule, &followed.table)
+                .map(|problem| group.diagnostic("invalidated_by", problem, "").of_table(&rule.table));
             self.catalog.advice.extend(advice);
             if group.is_auto {
                 derived.sentences.push(format!("any change of {} invalidates every key", rule.table));
@@ -138,9 +154,9 @@ async fn follow<'t>(
     tables: &'t mut BTreeMap<String, FollowedTable>,
     database: &mut SqliteDatabase,
     named: &TableName,
-) -> Result<&'t mut FollowedTable, SessionError> {
+) -> Result<&'t mut FollowedTable, Obstacle> {
     let hint = "is it spelled as in the file? For a view or a virtual table, name the tables that it reads";
-    let missing = || SessionError::unfit(format!("{NO_TABLE} `{named}`"), hint);
+    let missing = || Obstacle::MissingName(format!("there is no table `{named}`"), hint.to_owned());
     if named.schema.as_ref().is_some_and(|schema| !schema.eq_ignore_ascii_case(SCHEMA)) {
         return Err(missing());
     }
@@ -153,12 +169,12 @@ async fn follow<'t>(
     }
 }
 
-fn respell(rule: &Invalidation, table: &SqliteTable) -> Result<Invalidation, SessionError> {
+fn respell(rule: &Invalidation, table: &SqliteTable) -> Result<Invalidation, Obstacle> {
     let spell = |name: &String| {
         table.column(name).map(|column| column.name.clone()).ok_or_else(|| {
             let known: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
             let (problem, hint) = no_column(&rule.table, name, &known);
-            SessionError::unfit(problem, hint)
+            Obstacle::MissingName(problem, hint)
         })
     };
     Ok(Invalidation {

@@ -6,12 +6,13 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::config::diagnostic::{Diagnostic, nearest};
+use crate::config::diagnostic::{Diagnostic, GroupSubject, nearest};
 use crate::config::duration;
 use crate::config::lines::{Lines, Span};
 use crate::group::diagnostics::check_group;
 use crate::group::feed_choice::ChosenFeed;
 use crate::group::invalidation::{Invalidation, InvalidationError};
+use crate::group::kind::GroupKind;
 use crate::group::pattern::KeyPattern;
 use crate::group::{Feed, GroupConfig, Places, Reads, Refresh, Shape, WriteStrategy};
 
@@ -122,8 +123,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
                     )
                 }
             };
-            let place = self.place_of(name);
-            self.diagnostics.push(self.lines.diagnostic(setting.span(), place, "there is no such setting", hint));
+            self.diagnostics.push(self.diagnostic_at(setting.span(), name, "there is no such setting", hint));
         }
     }
 
@@ -323,17 +323,24 @@ impl<'r, 'i> GroupReader<'r, 'i> {
     /// Adds an error at the value of `setting`, unless another check has added it already.
     fn refuse(&mut self, setting: &'static str, problem: impl Into<String>, hint: impl Into<String>) {
         let at = self.entry(setting).map_or(self.span.clone(), Spanned::span);
-        let diagnostic = self.lines.diagnostic(at, self.place_of(setting), problem, hint);
+        let diagnostic = self.diagnostic_at(at, setting, problem, hint);
         if !self.diagnostics.contains(&diagnostic) {
             self.diagnostics.push(diagnostic);
         }
     }
 
-    fn place_of(&self, setting: &str) -> String {
-        match &self.name {
-            Some(name) => format!("group \"{name}\".{setting}"),
-            None => format!("group.{setting}"),
-        }
+    fn diagnostic_at(
+        &self,
+        at: Span,
+        setting: &str,
+        problem: impl Into<String>,
+        hint: impl Into<String>,
+    ) -> Diagnostic {
+        let Some(name) = &self.name else {
+            return self.lines.diagnostic(at, format!("group.{setting}"), problem, hint);
+        };
+        let diagnostic = self.lines.diagnostic(at, format!("group \"{name}\".{setting}"), problem, hint);
+        diagnostic.about(GroupSubject::new(name, GroupKind::Written, setting))
     }
 
     fn places(&self) -> Places {

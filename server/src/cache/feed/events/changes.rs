@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_feed::{Affected, AffectedKeys, FeedChange, Seen};
-use forebay_origin::is_learned_name;
 use forebay_origin::{Feed, Lookup, Xid};
 use forebay_resp::{bulks, take_number};
 use futures_util::future::join_all;
@@ -116,8 +115,16 @@ impl EventHandler {
             applied: Mutex::default(),
         };
         let mut rest = Vec::new();
-        let has_reported_queries = self.report_parts_of_queries(&commit, change).await;
-        for affected in change.affected.iter().filter(|it| !has_reported_queries || parts_of_query(it).is_none()) {
+        // A group can be removed meanwhile, so its kind is looked up only once.
+        let of_queries = Vec::from_iter(change.affected.iter().map(|affected| self.parts_of_query(affected)));
+        // An ORM has dozens of queries for each table, so they share their requests. That fails if
+        // together they have too many keys.
+        let shared = Vec::from_iter(of_queries.iter().flatten().copied().flatten().cloned());
+        let is_shared = self.report_parts(&commit, &shared).await;
+        for (affected, parts) in change.affected.iter().zip(of_queries) {
+            if is_shared && parts.is_some() {
+                continue;
+            }
             if !self.report_named(&commit, &affected.group, &affected.keys).await {
                 rest.push(self.report_rest(&commit, affected));
             }
@@ -127,11 +134,9 @@ impl EventHandler {
         commit.applied.into_inner()
     }
 
-    /// An ORM has dozens of queries for each table, so they share their requests. False if together they
-    /// have too many keys.
-    async fn report_parts_of_queries(&self, commit: &Commit, change: &FeedChange) -> bool {
-        let parts = Vec::from_iter(change.affected.iter().filter_map(parts_of_query).flatten().cloned());
-        self.report_parts(commit, &parts).await
+    fn parts_of_query<'a>(&self, affected: &'a Affected) -> Option<&'a [Bytes]> {
+        let AffectedKeys::Parts(parts) = &affected.keys else { return None };
+        (!self.driver.cache.kind_of_group(&affected.group)?.is_declared()).then_some(parts)
     }
 
     /// False if the keys need a reverse query, or the whole group must be invalidated.
@@ -146,7 +151,7 @@ impl EventHandler {
                     return false;
                 }
                 // Only the cached keys of a part are known.
-                announce::reload(&self.driver.cache.pubsub, group).await;
+                self.announce_reload(group).await;
             }
             AffectedKeys::All | AffectedKeys::Rows(..) => return false,
         }
@@ -175,15 +180,15 @@ impl EventHandler {
     }
 
     async fn look_up(&self, lookup: &Arc<Lookup>, rows: &[Bytes]) -> AffectedKeys {
-        let (is_learned, began) = (is_learned_name(&lookup.naming.group), Instant::now());
-        let lookups = if is_learned { &self.lookups_of_queries } else { &self.lookups };
+        let (is_untrusted, began) = (lookup.naming.kind.is_untrusted(), Instant::now());
+        let lookups = if is_untrusted { &self.lookups_of_queries } else { &self.lookups };
         let (counts, Some(lookups)) = (&self.driver.cache.freshness.counts, lookups) else {
             return AffectedKeys::All;
         };
         let found = lookups.find(lookup, rows, &counts.reverse_queries).await;
         if found == AffectedKeys::All {
             counts.failed_lookups.fetch_add(1, Relaxed);
-            if is_learned && began.elapsed() >= SLOW_LOOKUP && !lookups.was_hindered(lookup) {
+            if is_untrusted && began.elapsed() >= SLOW_LOOKUP && !lookups.was_hindered(lookup) {
                 self.driver.cache.drop_slow_query(&lookup.naming.group);
             }
         }
@@ -220,13 +225,6 @@ impl EventHandler {
             }
         }
         Ok(listed)
-    }
-}
-
-fn parts_of_query(affected: &Affected) -> Option<&[Bytes]> {
-    match &affected.keys {
-        AffectedKeys::Parts(parts) if is_learned_name(&affected.group) => Some(parts),
-        _ => None,
     }
 }
 

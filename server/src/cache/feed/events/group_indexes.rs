@@ -101,7 +101,7 @@ impl EventHandler {
             self.report_keys(&commit, &keys).await;
             self.driver.cache.groups.dropped.fetch_add(commit.removed(), SeqCst);
             self.record_invalidation(&[group.to_string()].into());
-            announce::reload(&self.driver.cache.pubsub, group).await;
+            self.announce_reload(group).await;
             last.covers = latest;
         }
         last.covers >= number
@@ -113,7 +113,7 @@ impl EventHandler {
         let (cache, part) = (&self.driver.cache, [Bytes::from(group_index(group))]);
         if cache.freshness.parts.has_keys_in(&part[0])
             || !self.has_group_index(group)
-            || announce::is_awaited(&cache.pubsub, group)
+            || cache.is_declared(group) && announce::is_awaited(&cache.pubsub, group)
         {
             return false;
         }

@@ -139,7 +139,7 @@ pub(crate) fn suspendable(cache: &Cache, feed: Feed) -> BTreeSet<String> {
     let (groups, status) = (origin.groups(), view.status());
     let is_left = origin.is_database_left() && feed != Feed::Kafka;
     let may_suspend = |group: &&GroupConfig| {
-        let is_broken = !group.is_of_table && status.broken.contains(&group.name);
+        let is_broken = !group.kind.is_of_table() && status.broken.contains(&group.name);
         group.write == WriteStrategy::None && (is_left || is_broken || status.aside.contains(&group.name))
     };
     let own = groups.iter().filter(|group| group.change_feed() == Some(feed));

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use forebay_origin::{Diagnostic, Origin, Rules, script_of};
+use forebay_feed::FeedStatus;
+use forebay_origin::{Diagnostic, Feed, Origin, Rules, TableName, script_of};
 
 use super::{CHECK, Findings, Level};
 use crate::node::Node;
@@ -28,7 +29,7 @@ impl Findings {
     }
 
     /// Reports the groups that commits empty so often that most of their reads miss.
-    pub(super) fn emptied_groups(&mut self, node: &Node, origin: &Origin, diagnostics: &[&Diagnostic]) {
+    pub(super) fn emptied_groups(&mut self, node: &Node, origin: &Origin, feeds: &[(Feed, FeedStatus)]) {
         let groups = origin.groups();
         for ([name, table], emptied) in node.cache.freshness.emptied.all() {
             let Some((_, before)) = emptied.recent().filter(|(commits, _)| *commits >= LEAST_COMMITS) else { continue };
@@ -40,25 +41,25 @@ impl Findings {
             // A feed leader without slots sees no misses.
             if (reads >= LEAST_READS && 2 * misses > reads) || node.roles.serves_none() {
                 let problem = format!("Changes of `{table}` keep invalidating every key of the group `{name}`");
-                self.add(Level::Warning, &problem, &remedy(rules, &table, diagnostics));
+                self.add(Level::Warning, &problem, &remedy(rules, &table, feeds));
             }
         }
     }
 }
 
-fn remedy(rules: &Rules, table: &str, diagnostics: &[&Diagnostic]) -> String {
+fn remedy(rules: &Rules, table: &str, feeds: &[(Feed, FeedStatus)]) -> String {
     // The feeds name a table without quotes, and a list may omit its schema.
-    let names_table = |text: &str| text.contains(table.split_once('.').map_or(table, |(_, name)| name));
-    if let Some(diagnostic) =
-        diagnostics.iter().find(|diagnostic| rules.group.has_diagnostic(diagnostic) && names_table(&diagnostic.problem))
-    {
+    let is_table = |named: &TableName| named.name == table.split_once('.').map_or(table, |(_, name)| name);
+    let is_about_table = |diagnostic: &&Diagnostic| {
+        let subject = diagnostic.subject.as_ref().filter(|subject| subject.name == rules.group.name);
+        subject.and_then(|subject| subject.table.as_ref()).is_some_and(is_table)
+    };
+    if let Some(diagnostic) = feeds.iter().flat_map(|(_, status)| &status.diagnostics).find(is_about_table) {
         return format!("{}; {}", diagnostic.problem, diagnostic.hint);
     }
-    match rules
-        .sentences()
-        .iter()
-        .find(|rule| rule.split_once("removes every key").is_some_and(|(of, _)| names_table(of)))
-    {
+    let derived = feeds.iter().filter_map(|(_, status)| status.wide_rules.get(&rules.group.name)).flatten();
+    let mut wide = rules.wide_rules().chain(derived.map(|(named, sentence)| (named, sentence.clone())));
+    match wide.find(|(named, _)| is_table(named)).map(|(_, sentence)| sentence) {
         Some(rule) => format!("{rule}. Select its rows by a capture, or replace `invalidated_by` by a `ttl`"),
         None => format!("Look for TRUNCATE, large transactions, and failed reverse queries in the log. {CHECK}"),
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::io::Write;
 
 use forebay_advisor::{Queries, SuggestedGroups, TableSelection, TablesError, examine, serve_tables, suggest_groups};
-use forebay_origin::{OriginConfig, script_of};
+use forebay_origin::{GroupKind, OriginConfig, script_of};
 
 use super::read;
 use crate::app::cli::administer::AdministerError;
@@ -51,7 +51,7 @@ async fn for_tables(origin: &OriginConfig, selection: &TableSelection) -> Result
     // The other groups select by primary keys.
     let mut derived = Vec::from_iter(served.suggested.iter().filter(|group| group.is_auto).cloned());
     // In a file, they get the checks of any other group.
-    derived.iter_mut().for_each(|group| group.is_of_table = false);
+    derived.iter_mut().for_each(|group| group.kind = GroupKind::Written);
     let script = script_of(&examine(origin.clone(), derived).await.advice);
     Ok(io::stdout().write_all(served.suggestion(&script).as_bytes())?)
 }
