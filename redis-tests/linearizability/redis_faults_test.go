@@ -82,16 +82,19 @@ func (r *trial) awaitReadLeases() {
 
 // awaitFailover returns when the other nodes own all slots, and have served all keys.
 func (r *trial) awaitFailover() {
-	routes := []route{clusterRoute}
+	r.awaitNewOwners()
+	r.note("the other nodes own all slots")
+	survivors := others(r.victim)
+	r.awaitProgress(route(survivors[0]), route(survivors[1]), clusterRoute)
+}
+
+func (r *trial) awaitNewOwners() {
 	for _, survivor := range others(r.victim) {
 		eventually(r.t, "the other nodes own all slots", func() bool {
 			owners := r.cluster.nodes[survivor].owners()
 			return !slices.Contains(owners, r.victim) && !slices.Contains(owners, noOwner)
 		})
-		routes = append(routes, route(survivor))
 	}
-	r.note("the other nodes own all slots")
-	r.awaitProgress(routes...)
 }
 
 func (r *trial) kill() {
@@ -120,8 +123,9 @@ func (r *trial) pause() {
 
 // partition lasts until the victim has refused a write of each data type.
 func (r *trial) partition() {
-	defer r.isolate()()
+	defer r.heal()
 	since := r.now()
+	r.isolateQuietly()
 	r.awaitFailover()
 	for _, d := range dataTypes {
 		eventually(r.t, "the isolated node refuses a write of a "+d.name, func() bool {
@@ -140,7 +144,8 @@ func (r *trial) shortPause() {
 }
 
 func (r *trial) shortPartition() {
-	defer r.isolate()()
+	defer r.heal()
+	r.isolate()
 	time.Sleep(rand.N(longestShortFault))
 }
 
@@ -154,15 +159,25 @@ func (r *trial) suspend() (resume func()) {
 	}
 }
 
-func (r *trial) isolate() (heal func()) {
+// isolateQuietly delays the writes of read-mostly keys until the failover. A write that is caught in
+// the cut blocks its client, or the victim's reads, for seconds. That would hide a missing lease.
+func (r *trial) isolateQuietly() {
+	r.quiet.Lock()
+	defer r.quiet.Unlock()
+	r.isolate()
+	r.awaitNewOwners()
+}
+
+func (r *trial) isolate() {
 	peers, first := others(r.victim), rand.N(2)
 	r.note("cutting node %d off from node %d", r.victim, peers[first])
 	r.cluster.network.cut(r.victim, peers[first])
 	time.Sleep(rand.N(longestCutGap))
 	r.note("cutting it off from node %d", peers[1-first])
 	r.cluster.network.cut(r.victim, peers[1-first])
-	return func() {
-		r.note("healing the partition")
-		r.cluster.network.heal()
-	}
+}
+
+func (r *trial) heal() {
+	r.note("healing the partition")
+	r.cluster.network.heal()
 }

@@ -3,10 +3,12 @@ package linearizability
 import (
 	"slices"
 	"testing"
+
+	"github.com/anishathalye/porcupine"
 )
 
-// One or two partitions usually show a bug in each data type. A partition can miss it, for example
-// if the queue is empty at the cut, so the test ends at the first rejection of each type.
+// One partition usually shows a bug in each data type. It can miss one, for example if the queue is
+// empty at the cut, so the test repeats it until each type has been rejected.
 const mostPartitions = 20
 
 // Each bug is a guard that is off, or a setting that gives up the guarantee.
@@ -19,7 +21,7 @@ var plantedBugs = []struct {
 	{"reply_before_replication", "", []string{"--min-acks", "1"}},
 }
 
-// The clients and the check are those of TestRedisHistoriesAreLinearizable.
+// The clients, the partition and the check are those of TestRedisHistoriesAreLinearizable.
 func TestRedisHistoriesWithAPlantedBugAreRejected(t *testing.T) {
 	for _, bug := range plantedBugs {
 		t.Run(bug.name, func(t *testing.T) {
@@ -33,13 +35,14 @@ func TestRedisHistoriesWithAPlantedBugAreRejected(t *testing.T) {
 			for number := 0; number < mostPartitions && len(accepted) > 0; number++ {
 				r := startTrial(t, c, number%nodeCount)
 				r.run(func(r *trial) {
-					defer r.isolate()()
+					defer r.heal()
+					r.isolateQuietly()
 					r.awaitFailover()
 				})
-				for _, k := range r.rejectedKeys() {
+				r.check(func(k *key, _ []porcupine.Operation) {
 					r.note("Porcupine rejects %s, which node %d owned", k.name, k.owner)
 					accepted = slices.DeleteFunc(accepted, func(d *dataType) bool { return d == k.dataType })
-				}
+				})
 			}
 			for _, d := range accepted {
 				t.Errorf("Porcupine has accepted each %s in %d partitions", d.name, mostPartitions)

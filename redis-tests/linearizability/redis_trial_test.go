@@ -25,37 +25,15 @@ const (
 	valueLimit = 1 << 40
 )
 
-// A trial is one fault, with new keys and their clients. New keys keep the checker's time bounded,
-// because each unanswered write of a key can double that time.
+// A trial is one fault, with new keys and their clients.
 type trial struct {
 	t       *testing.T
 	cluster *redisCluster
 	victim  int
 	keys    []*key
 	stop    func()
-}
-
-// A key has its own history.
-type key struct {
-	*dataType
-	name string
-	// The owner before the fault.
-	owner int
-	// All clients write a contended key. Otherwise only a client at a surviving node writes, so that
-	// the replicas get read leases, and an isolated node still has reads to answer.
-	isContended bool
-
-	mutex    sync.Mutex
-	attempts []attempt
-}
-
-// An attempt is a command that a client has tried to send.
-type attempt struct {
-	call
-	route            route
-	called, returned time.Duration
-	outcome          outcome
-	reply            string
+	// While it is locked, no write of a read-mostly key is under way.
+	quiet sync.RWMutex
 }
 
 // startTrial starts the clients in a whole cluster.
@@ -97,8 +75,8 @@ func (r *trial) addKey(d *dataType, isContended bool, owner int, owners []int) {
 	r.keys = append(r.keys, k)
 }
 
-// runClient only reads after an unanswered write, until a node answers again. That limits the
-// unanswered writes of a key to about one for each client and fault.
+// runClient only reads after an unanswered command, until a node answers again. That leaves about one
+// open write for each client and fault, so that one generation of a key spans the failover.
 func (r *trial) runClient(ctx context.Context, k *key, via route, writeShare float64) {
 	mayWrite, lastSeen := true, ""
 	for ; ctx.Err() == nil; time.Sleep(rand.N(2 * clientPause)) {
@@ -106,7 +84,7 @@ func (r *trial) runClient(ctx context.Context, k *key, via route, writeShare flo
 		if mayWrite && rand.Float64() < writeShare {
 			c = call{k.writes[rand.N(len(k.writes))], strconv.Itoa(1 + rand.N(valueLimit)), lastSeen}
 		}
-		a := r.try(k, via, c)
+		a := r.tryCurrent(k, via, c)
 		mayWrite = a.outcome == replied || a.outcome == refused
 		if a.outcome == replied && c.command == k.read {
 			lastSeen = a.reply
@@ -116,17 +94,24 @@ func (r *trial) runClient(ctx context.Context, k *key, via route, writeShare flo
 	}
 }
 
-func (r *trial) try(k *key, via route, c call) attempt {
-	a := attempt{call: c, route: via, called: r.now()}
+// tryCurrent uses the current generation. A write of a read-mostly key waits while the trial is quiet.
+func (r *trial) tryCurrent(k *key, via route, c call) attempt {
+	if !k.isContended && c.command != k.read {
+		r.quiet.RLock()
+		defer r.quiet.RUnlock()
+	}
+	return r.try(k, k.currentGeneration(), via, c)
+}
+
+func (r *trial) try(k *key, generation int, via route, c call) attempt {
+	a := attempt{call: c, generation: generation, route: via, called: r.now()}
 	var err error
-	a.reply, a.outcome, err = send(r.cluster.clients[via], k.name, c)
+	a.reply, a.outcome, err = send(r.cluster.clients[via], k.nameOf(generation), c)
 	a.returned = r.now()
 	if err != nil {
 		r.t.Errorf("%s %s through %v: %v", c.name, k.name, via, err)
 	}
-	k.mutex.Lock()
-	defer k.mutex.Unlock()
-	k.attempts = append(k.attempts, a)
+	k.record(a)
 	return a
 }
 
@@ -138,23 +123,6 @@ func (r *trial) now() time.Duration {
 func (r *trial) note(format string, args ...any) {
 	r.t.Helper()
 	r.t.Logf("%v: %s", r.now().Round(time.Millisecond), fmt.Sprintf(format, args...))
-}
-
-// hasSucceeded is false for a nil reply, such as that of an empty pop or a failed comparison.
-func (a attempt) hasSucceeded() bool {
-	return a.outcome == replied && a.reply != ""
-}
-
-// count returns the number of the key's attempts since a time that fulfil the condition.
-func (k *key) count(since time.Duration, condition func(attempt) bool) (count int) {
-	k.mutex.Lock()
-	defer k.mutex.Unlock()
-	for _, a := range k.attempts {
-		if a.called >= since && condition(a) {
-			count++
-		}
-	}
-	return count
 }
 
 // awaitProgress waits for new successes of each key: on each of the routes, and with each command.
@@ -185,49 +153,37 @@ func (r *trial) awaitProgress(routes ...route) {
 // readAll reads each key on each route, so that a write that was lost late enters the history.
 func (r *trial) readAll() {
 	for _, k := range r.keys {
-		for via := range route(routeCount) {
-			eventually(r.t, fmt.Sprintf("%v reads %s", via, k.name), func() bool {
-				return r.try(k, via, call{command: k.read}).outcome == replied
-			})
+		for generation := range k.generation + 1 {
+			for via := range route(routeCount) {
+				eventually(r.t, fmt.Sprintf("%v reads %s", via, k.name), func() bool {
+					return r.try(k, generation, via, call{command: k.read}).outcome == replied
+				})
+			}
 		}
 	}
 }
 
-// operations leaves out the commands that have certainly had no effect, and unanswered reads. If a
-// refused write has had an effect, no operation explains the key's later replies.
-func (k *key) operations() (operations []porcupine.Operation) {
-	for _, a := range k.attempts {
-		o := porcupine.Operation{ClientId: int(a.route), Input: a.call, Call: int64(a.called),
-			Output: result{reply: a.reply}, Return: int64(a.returned)}
-		if a.outcome == unanswered && a.command != k.read {
-			o.Output, o.Return = result{isUnknown: true}, never
-		} else if a.outcome != replied {
-			continue
-		}
-		operations = append(operations, o)
-	}
-	return operations
-}
-
-// rejectedKeys checks the histories of stopped clients. It fails the test if Porcupine has no
-// verdict in time.
-func (r *trial) rejectedKeys() (rejected []*key) {
+// check calls onRejection for each history that is not linearizable. It fails the test if Porcupine
+// has no verdict in time. The clients must have stopped.
+func (r *trial) check(onRejection func(*key, []porcupine.Operation)) {
 	for _, k := range r.keys {
-		switch porcupine.CheckOperationsTimeout(keyModel, k.operations(), timeout) {
-		case porcupine.Illegal:
-			rejected = append(rejected, k)
-		case porcupine.Unknown:
-			r.t.Errorf("Porcupine has no verdict on %s after %v", k.name, timeout)
+		for generation := range k.generation + 1 {
+			history := k.history(generation)
+			switch porcupine.CheckOperationsTimeout(keyModel, history, timeout) {
+			case porcupine.Illegal:
+				onRejection(k, history)
+			case porcupine.Unknown:
+				r.t.Errorf("Porcupine has no verdict on %s after %v", k.nameOf(generation), timeout)
+			}
 		}
 	}
-	return rejected
 }
 
 func (r *trial) expectLinearizable() {
-	for _, k := range r.rejectedKeys() {
+	r.check(func(k *key, history []porcupine.Operation) {
 		r.t.Errorf("the history of %s is not linearizable; node %d owned it before the fault", k.name, k.owner)
-		report(r.t, keyModel, k.operations(), func(_, _ porcupine.Operation) bool { return true })
-	}
+		report(r.t, keyModel, history, func(_, _ porcupine.Operation) bool { return true })
+	})
 }
 
 func (r *trial) logOutcomes() {
