@@ -135,7 +135,12 @@ impl Replication {
             if is_takeover {
                 log.take_over(host, keyspace, slot, since);
             }
+            let position = log.position;
             self.update_replicas(&mut log, slot, here, listed, state.epoch(), is_takeover);
+            if log.position != position && log.state().is_logged() {
+                // No effect leads to the new position, so data from the disk could not catch up with it.
+                self.log_position(keyspace, &mut log, slot);
+            }
             // A new replica may have entries that this node has never had.
             keyspace.mark_for_flush(slot);
         } else {

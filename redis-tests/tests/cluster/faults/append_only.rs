@@ -78,7 +78,13 @@ fn power_failures_under_load_lose_no_acknowledged_write_and_tear_no_transaction(
 
 #[test]
 fn a_killed_owner_and_its_return_from_the_log_need_no_full_sync() {
-    let mut cluster = Cluster::start(ClusterOptions::with("--appendonly yes --placement together"));
+    let options = ClusterOptions::with("--appendonly yes --placement together");
+    let mut cluster = Cluster::start(ClusterOptions { nodes: 1, ..options });
+    // The first replica gives each slot a new position, which this snapshot lacks.
+    assert_eq!(cluster.nodes[0].connect().command("SAVE"), Reply::ok());
+    cluster.add();
+    cluster.add();
+    cluster.await_settled();
     let owner = cluster.owner_of("key:0");
     let others = cluster.others(owner);
     let count = |cluster: &Cluster, name| others.iter().map(|node| cluster.nodes[*node].counter(name)).sum::<u64>();

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | an effect | a change. The changes of one command follow each other in one frame |
 //! | `Begin` | the slot is empty, and the effects that follow are its entries at this position |
-//! | `End` | the content stays, and has a new position, because the slot has a new owner |
+//! | `End` | the content stays, and has a new position, because the slot has a new owner or its first replica |
 //! | `ReplicaIncomplete` | changes are missing, so the records up to the slot's next `Begin` do not count |
 
 use std::cell::Cell;
