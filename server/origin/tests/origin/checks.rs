@@ -43,7 +43,7 @@ as = "string"
 "#;
     let groups = parse_groups(text, "groups.toml").unwrap();
     let diagnostics = check(shop::long_timeout(&postgres), groups.clone()).await;
-    let found: Vec<(&str, usize, usize)> =
+    let found: Vec<(&str, u32, u32)> =
         diagnostics.iter().map(|diagnostic| (diagnostic.place.as_str(), diagnostic.line, diagnostic.column)).collect();
     let expected = [
         ("group \"table\".load", 12, 8),
