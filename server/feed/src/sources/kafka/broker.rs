@@ -233,6 +233,37 @@ mod tests {
 
     use super::*;
 
+    /// The hint for a listener that answers the first bytes with `answer`, and closes the connection.
+    async fn hint_after(answer: &'static [u8], tls: KafkaTls) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let name = listener.local_addr().unwrap().to_string();
+        let serving = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.read_u8().await.unwrap();
+            stream.write_all(answer).await.unwrap();
+            stream.shutdown().await.unwrap();
+            // Unread bytes would reset the connection before the client has the answer.
+            let _may_be_reset = stream.read_to_end(&mut Vec::new()).await;
+        };
+        let config = Arc::new(KafkaConfig { tls, ..KafkaConfig::default() });
+        let connecting = async { Broker::connect(&config, &name, Duration::from_secs(20)).await.err() };
+        tokio::join!(connecting, serving).0.expect("the listener is no broker").hint
+    }
+
+    #[tokio::test]
+    async fn the_way_in_which_a_connection_ends_selects_the_hint() {
+        const FATAL_ALERT: &[u8] = &[21, 3, 3, 0, 2, 2, 42];
+        for (answer, tls, words) in [
+            (&[][..], KafkaTls::Off, "if the listener on this port expects TLS"),
+            (FATAL_ALERT, KafkaTls::Off, "give --feed-tls on, or a PEM file"),
+            (&[], KafkaTls::WellKnown, "if the listener on this port has no TLS"),
+            (FATAL_ALERT, KafkaTls::WellKnown, "if the broker asks for a client certificate"),
+        ] {
+            let hint = hint_after(answer, tls).await;
+            assert!(hint.starts_with(words), "{words}: {hint}");
+        }
+    }
+
     #[tokio::test]
     async fn an_unreadable_ca_file_is_reported_with_its_setting() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
