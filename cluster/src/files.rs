@@ -2,6 +2,7 @@
 //! SQL, so only their owner may use them, under any umask.
 
 mod length_mark;
+mod read_error;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 pub use self::length_mark::{LengthMark, Level};
+pub use self::read_error::{ReadError, is_disk_error, read_optional};
 
 pub const FILE_MODE: u32 = 0o600;
 pub const DIRECTORY_MODE: u32 = 0o700;

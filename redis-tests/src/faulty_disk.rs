@@ -1,5 +1,6 @@
-//! Makes the writes of one file fail, or its syncs slow, in a process that a test starts. It can also
-//! take back the writes of the append-only log that were not synced.
+//! Makes the reads or writes of a file fail, or its syncs slow, in a process that a test starts. A path
+//! that ends with a slash stands for all files of a directory. It can also take back the writes of the
+//! append-only log that were not synced.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,17 +52,32 @@ impl FaultyDisk {
 
     /// Lets all writes and syncs of the file fail with "No space left on device".
     pub fn fill(&self, file: &Path) {
-        self.set(&format!("{} {} 0", file.display(), rustix::io::Errno::NOSPC.raw_os_error()));
+        self.set(&format!("{} {} 0 0", file.display(), rustix::io::Errno::NOSPC.raw_os_error()));
     }
 
     /// Lets all writes and syncs of the file fail with "Input/output error".
     pub fn damage(&self, file: &Path) {
-        self.set(&format!("{} {} 0", file.display(), rustix::io::Errno::IO.raw_os_error()));
+        self.set(&format!("{} {} 0 0", file.display(), rustix::io::Errno::IO.raw_os_error()));
     }
 
     /// Delays each sync of the file.
     pub fn slow_down(&self, file: &Path, delay: Duration) {
-        self.set(&format!("{} 0 {}", file.display(), delay.as_millis()));
+        self.set(&format!("{} 0 {} 0", file.display(), delay.as_millis()));
+    }
+
+    /// Lets each sync of the file wait for [`Self::repair`].
+    pub fn hang(&self, file: &Path) {
+        self.set(&format!("{} 0 -1 0", file.display()));
+    }
+
+    /// Lets one read of the file fail with "Input/output error". A process counts its reads from 1.
+    pub fn fail_read(&self, file: &Path, number: usize) {
+        self.set(&format!("{} {} 0 {number}", file.display(), rustix::io::Errno::IO.raw_os_error()));
+    }
+
+    /// False after [`Self::repair`], and after the read of [`Self::fail_read`] has failed.
+    pub fn has_fault(&self) -> bool {
+        self.path("fault").metadata().is_ok_and(|metadata| metadata.len() > 0)
     }
 
     /// Cuts the segments of the append-only log in `data` to their sizes at their last syncs, as a power

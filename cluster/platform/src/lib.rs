@@ -11,7 +11,7 @@ pub mod net;
 pub use hashing::RandomState;
 
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use tokio::task::{JoinError, JoinHandle};
 
 thread_local! {
     static MACHINE: RefCell<Option<SimulatedMachine>> = const { RefCell::new(None) };
+    static HAS_EXITED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// A machine on which all threads of a node are tasks of one runtime.
@@ -37,6 +38,20 @@ pub fn enter(machine: SimulatedMachine) {
 
 pub fn is_simulated() -> bool {
     MACHINE.with_borrow(Option::is_some)
+}
+
+/// Ends the node's process with the code 1, without a drain.
+pub async fn exit_with_failure() -> ! {
+    if !is_simulated() {
+        std::process::exit(1);
+    }
+    HAS_EXITED.set(true);
+    std::future::pending().await
+}
+
+/// True if a simulated node has called [`exit_with_failure`] since the last call of this function.
+pub fn take_exit() -> bool {
+    HAS_EXITED.take()
 }
 
 /// Starts work that would block a runtime. It goes on if the future is dropped.

@@ -15,11 +15,13 @@ use std::path::{Path, PathBuf};
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::ReadError;
+
 /// The file has three numbers, little endian: the two of [`Level`], and their checksum.
 const NUMBER: usize = size_of::<u64>();
 const LENGTH: usize = 3 * NUMBER;
 
-/// The open file. Its errors are only logged, because the node can work without it.
+/// The open file. Errors of its writes are only logged, because the node can work without it.
 pub struct LengthMark {
     path: PathBuf,
     file: Option<File>,
@@ -42,14 +44,25 @@ impl LengthMark {
         super::with_suffix(path, "mark")
     }
 
+    /// The length mark of the file at `path`, for a caller that does not need its level.
+    pub fn new(path: &Path) -> LengthMark {
+        LengthMark { path: LengthMark::path_of(path), file: None, has_warned: false }
+    }
+
     /// Opens or creates the length mark of the file at `path`, and reads it.
-    pub fn open(path: &Path) -> (LengthMark, Level) {
-        let mut mark = LengthMark { path: LengthMark::path_of(path), file: None, has_warned: false };
-        let level = mark.read().unwrap_or_else(|error| {
-            mark.warn(&error);
-            Level::default()
-        });
-        (mark, level)
+    ///
+    /// # Errors
+    /// When the disk fails. Without the level, damage could pass for the torn end of a crash.
+    pub fn open(path: &Path) -> Result<(LengthMark, Level), ReadError> {
+        let mut mark = LengthMark::new(path);
+        match mark.read() {
+            Ok(level) => Ok((mark, level)),
+            Err(error) if super::is_disk_error(&error) => Err(ReadError::of(&mark.path)(error)),
+            Err(error) => {
+                mark.warn(&error);
+                Ok((mark, Level::default()))
+            }
+        }
     }
 
     /// Stores a level that the file has reached on disk.
@@ -117,10 +130,10 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let (path, level) = (directory.path().join("file"), Level { file: 7, reached: 4096 });
         for place in 0..LENGTH {
-            let (mut mark, found) = LengthMark::open(&path);
+            let (mut mark, found) = LengthMark::open(&path).expect("it is readable");
             assert_eq!(found, Level::default());
             mark.raise(level);
-            assert_eq!(LengthMark::open(&path).1, level);
+            assert_eq!(LengthMark::open(&path).expect("it is readable").1, level);
             let mut content = fs::read(&mark.path).expect("the watermark");
             content[place] ^= 0x10;
             fs::write(&mark.path, content).expect("room");

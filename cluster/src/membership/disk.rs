@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::raft::{Entry, LogId, SnapshotMeta, Vote};
-use crate::files::{self, LengthMark, Level, SlowWrites};
+use crate::files::{self, LengthMark, Level, ReadError, SlowWrites};
 use crate::slots::NodeNumber;
 use crate::state::ClusterId;
 use crate::topology::NodeId;
@@ -71,6 +71,8 @@ pub enum DiskError {
     Io { path: String, problem: String },
     #[error("{path}: {problem}\n  hint: make room on its disk")]
     Full { path: String, problem: String },
+    #[error(transparent)]
+    Read(#[from] ReadError),
 }
 
 /// Why the content of a file cannot be used.
@@ -81,6 +83,9 @@ pub(super) enum Unreadable {
     /// The checksum is right, so another release has written the content.
     #[error("{0}")]
     OtherRelease(String),
+    /// The disk has failed, so the content is unknown.
+    #[error("{0}")]
+    Io(String),
 }
 
 /// This node's identity in its cluster.
@@ -197,7 +202,7 @@ impl Disk {
     fn open_file(path: &Path) -> Result<(Disk, Contents), DiskError> {
         let name = path.display().to_string();
         let (mut disk, contents) = Disk::of(open_database(path)?, name)?;
-        let (length_mark, level) = LengthMark::open(path);
+        let (length_mark, level) = LengthMark::open(path)?;
         if level.file == disk.commits.file && level.reached > disk.commits.reached {
             let (found, written) = (disk.commits.reached, level.reached);
             return Err(disk.damage(format!("it has only {found} of the {written} commits that were written")));
@@ -284,18 +289,15 @@ impl Disk {
         // A new file has no tables yet.
         let is_new = {
             let database = self.database.as_ref().ok_or_else(|| self.failure("the file is closed"))?;
-            let transaction = database.begin_read().map_err(|error| self.damage(error))?;
-            let tables = transaction.list_tables().map_err(|error| self.damage(error))?;
+            let transaction = database.begin_read().map_err(|error| self.refusal(unreadable(error)))?;
+            let tables = transaction.list_tables().map_err(|error| self.refusal(unreadable(error)))?;
             tables.count() == 0
         };
         if is_new {
             self.write(&[Edit::put(Item::Layout, &LAYOUT)])?;
         }
         let database = self.database.as_ref().ok_or_else(|| self.failure("the file is closed"))?;
-        let (contents, commits) = read(database).map_err(|unreadable| match unreadable {
-            Unreadable::Damaged(problem) => self.damage(problem),
-            Unreadable::OtherRelease(problem) => DiskError::OtherRelease { path: self.path.clone(), problem },
-        })?;
+        let (contents, commits) = read(database).map_err(|unreadable| self.refusal(unreadable))?;
         match commits {
             Some((file, reached)) => self.commits = Level { file, reached },
             // An earlier release has created the file. Its id must be in it before the first vote
@@ -303,6 +305,14 @@ impl Disk {
             None => self.write(&[])?,
         }
         Ok(contents)
+    }
+
+    fn refusal(&self, unreadable: Unreadable) -> DiskError {
+        match unreadable {
+            Unreadable::Damaged(problem) => self.damage(problem),
+            Unreadable::OtherRelease(problem) => DiskError::OtherRelease { path: self.path.clone(), problem },
+            Unreadable::Io(problem) => self.failure(problem),
+        }
     }
 
     fn damage(&self, problem: impl ToString) -> DiskError {
@@ -316,17 +326,17 @@ impl Disk {
 
 /// The content of the file, and its [`Item::Commits`].
 fn read(database: &Database) -> Result<(Contents, Option<(u64, u64)>), Unreadable> {
-    let transaction = database.begin_read().map_err(damaged)?;
-    let items = transaction.open_table(ITEMS).map_err(damaged)?;
+    let transaction = database.begin_read().map_err(unreadable)?;
+    let items = transaction.open_table(ITEMS).map_err(unreadable)?;
     match item::<u32>(&items, Item::Layout)? {
         Some(LAYOUT) => {}
         Some(other) => return Err(Unreadable::OtherRelease(format!("its layout version is {other}, not {LAYOUT}"))),
         None => return Err(damaged("it has no layout version")),
     }
-    let log = transaction.open_table(LOG).map_err(damaged)?;
+    let log = transaction.open_table(LOG).map_err(unreadable)?;
     let mut entries: BTreeMap<u64, Entry> = BTreeMap::new();
-    for pair in log.iter().map_err(damaged)? {
-        let (index, value) = pair.map_err(damaged)?;
+    for pair in log.iter().map_err(unreadable)? {
+        let (index, value) = pair.map_err(unreadable)?;
         let index = index.value();
         let entry: Entry = unseal(value.value())?;
         if entry.index() != index || entries.last_key_value().is_some_and(|(last, _)| last + 1 != index) {
@@ -381,9 +391,9 @@ fn why_not_opened(path: &str, error: DatabaseError) -> DiskError {
         {
             io_error(path, &error)
         }
-        DatabaseError::Storage(error @ (StorageError::Backend(_) | StorageError::Unsupported)) => {
-            DiskError::Io { path, problem: error.to_string() }
-        }
+        DatabaseError::Storage(
+            error @ (StorageError::Backend(_) | StorageError::Unsupported | StorageError::PreviousIo),
+        ) => DiskError::Io { path, problem: error.to_string() },
         error => DiskError::Damaged { path, problem: error.to_string() },
     }
 }
@@ -392,7 +402,7 @@ fn item<T: DeserializeOwned>(
     items: &impl ReadableTable<&'static str, &'static [u8]>,
     item: Item,
 ) -> Result<Option<T>, Unreadable> {
-    let value = items.get(item.name()).map_err(damaged)?;
+    let value = items.get(item.name()).map_err(unreadable)?;
     value.map(|value| unseal(value.value())).transpose()
 }
 
@@ -410,6 +420,15 @@ pub(super) fn unseal<T: DeserializeOwned>(sealed: &[u8]) -> Result<T, Unreadable
         return Err(damaged("a checksum is wrong"));
     }
     postcard::from_bytes(encoded).map_err(|error| Unreadable::OtherRelease(error.to_string()))
+}
+
+/// An error of redb is damage, unless the system has failed to read a page.
+fn unreadable(error: impl Into<redb::Error>) -> Unreadable {
+    match error.into() {
+        redb::Error::Io(error) if error.raw_os_error().is_some() => Unreadable::Io(error.to_string()),
+        error @ redb::Error::PreviousIo => Unreadable::Io(error.to_string()),
+        error => damaged(error),
+    }
 }
 
 fn damaged(problem: impl ToString) -> Unreadable {

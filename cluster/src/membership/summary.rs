@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::disk::{self, seal, unseal};
-use crate::files;
+use crate::files::{self, ReadError};
 use crate::state::{ClusterId, ClusterState, Facts, GroupsText};
 use crate::topology::NodeId;
 
@@ -130,15 +130,26 @@ fn others(state: &ClusterState, me: &NodeId) -> Vec<String> {
 }
 
 /// The id of the node that has written the Raft log in this directory. `None` without a log, or
-/// without a readable summary.
-pub fn id_of_log(directory: &Path) -> Option<NodeId> {
-    let summary = Summary::read(directory).ok()??;
-    (summary.is_log_lost || directory.join(disk::FILE).exists()).then_some(summary.id)
+/// without an intact summary.
+///
+/// # Errors
+/// When the disk fails.
+pub fn id_of_log(directory: &Path) -> Result<Option<NodeId>, ReadError> {
+    let has_log = || directory.join(disk::FILE).try_exists().unwrap_or(true);
+    Ok(intact(directory)?.filter(|summary| summary.is_log_lost || has_log()).map(|summary| summary.id))
 }
 
-/// True if the Raft log of this directory belongs to a cluster of several members.
+/// True if the Raft log of this directory belongs to a cluster of several members. True also if the
+/// disk fails.
 pub fn log_has_other_members(directory: &Path) -> bool {
-    Summary::read(directory).ok().flatten().is_some_and(|summary| !summary.others.is_empty())
+    intact(directory).map_or(true, |summary| summary.is_some_and(|summary| !summary.others.is_empty()))
+}
+
+fn intact(directory: &Path) -> Result<Option<Summary>, ReadError> {
+    match Summary::read(directory) {
+        Err(error) if files::is_disk_error(&error) => Err(ReadError::of(&Summary::path(directory))(error)),
+        read => Ok(read.ok().flatten()),
+    }
 }
 
 /// The applied groups in the Raft log of this directory, if it has any. `None` without a readable

@@ -9,5 +9,6 @@ mod ecs_task;
 mod hangup;
 mod messages;
 mod panics;
+mod read_errors;
 mod snapshots;
 mod start;

@@ -93,7 +93,7 @@ pub fn add(directory: &Path, letters: &[Letter<'_>]) -> io::Result<()> {
     }
     let written = file.write_all_at(&lines, length).and_then(|()| file.sync_data());
     written.and_then(|()| files::sync_directory_of(&path)).inspect_err(|_| drop(file.set_len(length)))?;
-    LengthMark::open(&path).0.raise(Level { file: 0, reached: length + lines.len() as u64 });
+    LengthMark::new(&path).raise(Level { file: 0, reached: length + lines.len() as u64 });
     Ok(())
 }
 
@@ -132,7 +132,10 @@ pub fn check(directory: &Path) {
 
 /// Operators remove the letters that they have handled. So a lost end is reported only once.
 fn check_length(path: &Path) {
-    let (mut length_mark, level) = LengthMark::open(path);
+    let (mut length_mark, level) = match LengthMark::open(path) {
+        Ok(opened) => opened,
+        Err(error) => return warn!("{} cannot be read: {}", error.path.display(), error.source),
+    };
     let length = path.metadata().map_or(0, |metadata| metadata.len());
     if length < level.reached {
         warn!(

@@ -56,7 +56,8 @@ impl Pages {
         let (mut file, mut content) = (files::open(&path)?, Vec::new());
         file.read_to_end(&mut content)?;
         files::sync_directory_of(&path)?;
-        let (content, (length_mark, level)) = (Bytes::from(content), LengthMark::open(&path));
+        let content = Bytes::from(content);
+        let (length_mark, level) = LengthMark::open(&path).map_err(|error| error.source)?;
         let mut pages = Pages {
             path,
             file,

@@ -19,6 +19,7 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
+use forebay_cluster::files::ReadError;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use recovery::{Recovered, keep_copy, recover, set_aside};
@@ -53,8 +54,8 @@ pub fn first_number(random: u64) -> u64 {
 /// Calls `visit` with the content of each frame, from the segment `first` up to `end`.
 ///
 /// # Errors
-/// The first error of `visit`. Also if the files have changed since [`recover`].
-pub fn read<E: From<io::Error>>(
+/// The first error of `visit`. Also if the files cannot be read, or have changed since [`recover`].
+pub fn read<E: From<io::Error> + From<ReadError>>(
     directory: &Path,
     first: u64,
     end: LogOffset,
@@ -62,9 +63,9 @@ pub fn read<E: From<io::Error>>(
 ) -> Result<(), E> {
     let damaged = |number| io::Error::other(format!("{} is damaged", path_of(directory, number).display()));
     for number in first..=end.segment {
-        let (mut reader, _) = SegmentReader::open(directory, number).ok_or_else(|| damaged(number))?;
+        let (mut reader, _) = SegmentReader::open(directory, number)?.ok_or_else(|| damaged(number))?;
         while reader.offset < if number == end.segment { end.length } else { reader.size } {
-            reader.next().ok_or_else(|| damaged(number))?;
+            reader.next()?.ok_or_else(|| damaged(number))?;
             visit(&reader.content)?;
         }
     }
@@ -76,16 +77,17 @@ pub fn read<E: From<io::Error>>(
 /// # Errors
 /// When a file cannot be removed.
 pub fn remove_replaced(directory: &Path, first: Option<u64>) -> io::Result<()> {
-    let mut replaced = numbers(directory).into_iter().filter(|number| !first.is_some_and(|it| follows(it, *number)));
+    let mut replaced = numbers(directory)?.into_iter().filter(|number| !first.is_some_and(|it| follows(it, *number)));
     replaced.try_for_each(|number| remove(&path_of(directory, number)))
 }
 
-/// The bytes of all segments.
+/// The bytes of all segments, as far as the disk tells.
 pub fn size(directory: &Path) -> u64 {
-    numbers(directory).into_iter().map(|number| size_of_segment(directory, number)).sum()
+    numbers(directory).into_iter().flatten().filter_map(|number| size_of_segment(directory, number).ok()).sum()
 }
 
 struct SegmentReader {
+    path: PathBuf,
     file: BufReader<File>,
     number: u64,
     size: u64,
@@ -96,29 +98,44 @@ struct SegmentReader {
 
 impl SegmentReader {
     /// Also returns the length of the segment before, or [`GAP`]. `None` without a valid first frame.
-    fn open(directory: &Path, number: u64) -> Option<(SegmentReader, u64)> {
-        let file = File::open(path_of(directory, number)).ok()?;
-        let size = file.metadata().ok()?.len();
-        let mut reader = SegmentReader { file: BufReader::new(file), number, size, offset: 0, content: Vec::new() };
-        reader.next()?;
-        let length_before = u64::from_le_bytes(reader.content.strip_prefix(FORMAT)?.try_into().ok()?);
-        Some((reader, length_before))
+    fn open(directory: &Path, number: u64) -> Result<Option<(SegmentReader, u64)>, ReadError> {
+        let path = path_of(directory, number);
+        let file = match File::open(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(ReadError::of(&path))?,
+        };
+        let size = file.metadata().map_err(ReadError::of(&path))?.len();
+        let file = BufReader::new(file);
+        let mut reader = SegmentReader { path, file, number, size, offset: 0, content: Vec::new() };
+        let length_before = reader.next()?.and_then(|_| reader.content.strip_prefix(FORMAT)?.try_into().ok());
+        Ok(length_before.map(|length_before| (reader, u64::from_le_bytes(length_before))))
     }
 
     /// Reads the next frame, and returns true if it is a commit point. `None` if no valid one follows.
-    fn next(&mut self) -> Option<bool> {
+    fn next(&mut self) -> Result<Option<bool>, ReadError> {
+        self.read_frame().map_err(ReadError::of(&self.path))
+    }
+
+    /// Reads only within the file's size, so each error is one of the disk.
+    fn read_frame(&mut self) -> io::Result<Option<bool>> {
+        if self.offset + HEAD as u64 > self.size {
+            return Ok(None);
+        }
         let mut head = [[0; HEAD / 2]; 2];
-        self.file.read_exact(head.as_flattened_mut()).ok()?;
+        self.file.read_exact(head.as_flattened_mut())?;
         let [first, checksum] = head.map(u64::from_le_bytes);
         let length = first & !COMMIT_POINT;
-        let end = Some(self.offset + HEAD as u64 + length).filter(|end| *end <= self.size)?;
-        self.content.resize(usize::try_from(length).ok()?, 0);
-        self.file.read_exact(&mut self.content).ok()?;
+        let end = self.offset + HEAD as u64 + length;
+        if end > self.size {
+            return Ok(None);
+        }
+        self.content.resize(usize::try_from(length).map_err(io::Error::other)?, 0);
+        self.file.read_exact(&mut self.content)?;
         let at = LogOffset { segment: self.number, length: self.offset };
-        (xxh3_64_with_seed(&self.content, seed(at, first)) == checksum).then(|| {
+        Ok((xxh3_64_with_seed(&self.content, seed(at, first)) == checksum).then(|| {
             self.offset = end;
             first & COMMIT_POINT != 0
-        })
+        }))
     }
 }
 
@@ -136,22 +153,22 @@ fn path_of(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{FILE}.{number}"))
 }
 
-fn size_of_segment(directory: &Path, number: u64) -> u64 {
-    fs::metadata(path_of(directory, number)).map_or(0, |metadata| metadata.len())
+fn size_of_segment(directory: &Path, number: u64) -> io::Result<u64> {
+    Ok(fs::metadata(path_of(directory, number))?.len())
 }
 
-/// True if the directory has a segment.
+/// True if the directory has a segment. True also if this is unknown.
 pub fn exist(directory: &Path) -> bool {
-    !numbers(directory).is_empty()
+    !numbers(directory).is_ok_and(|numbers| numbers.is_empty())
 }
 
 /// The numbers of the directory's segments, in ascending order.
-fn numbers(directory: &Path) -> Vec<u64> {
-    let names = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.file_name());
+fn numbers(directory: &Path) -> io::Result<Vec<u64>> {
+    let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
     let number = |name: std::ffi::OsString| name.to_str()?.strip_prefix(FILE)?.strip_prefix('.')?.parse().ok();
-    let mut numbers: Vec<u64> = names.filter_map(number).collect();
+    let mut numbers: Vec<u64> = names.into_iter().filter_map(number).collect();
     numbers.sort_unstable();
-    numbers
+    Ok(numbers)
 }
 
 fn remove(path: &Path) -> io::Result<()> {

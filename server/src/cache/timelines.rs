@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
+use forebay_cluster::files::ReadError;
 use forebay_cluster::state::{ClusterState, StateChange, Subject};
 use forebay_cluster::{Release, files};
 use forebay_origin::{Origin, OriginConfig, Timelines};
@@ -17,12 +18,16 @@ use super::Cache;
 const FILE: &str = "timelines";
 
 /// Learns the timelines of the last run, and those of the hosts. Call it before the first load.
-pub(crate) async fn restore(config: &OriginConfig, data_dir: Option<&Path>) {
+///
+/// # Errors
+/// When the disk fails.
+pub(crate) async fn restore(config: &OriginConfig, data_dir: Option<&Path>) -> Result<(), ReadError> {
     if config.compares_timelines() {
-        let text = data_dir.and_then(|directory| std::fs::read_to_string(directory.join(FILE)).ok());
-        Timelines::from_text(&text.unwrap_or_default()).remember();
+        let content = data_dir.map_or(Ok(None), |directory| files::read_optional(&directory.join(FILE)))?;
+        Timelines::from_text(str::from_utf8(&content.unwrap_or_default()).unwrap_or_default()).remember();
         config.find_latest_timeline().await;
     }
+    Ok(())
 }
 
 /// Learns the timelines that other nodes have seen. Open connections may lead to a former primary

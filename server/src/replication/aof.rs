@@ -35,6 +35,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crossbeam_utils::atomic::AtomicCell;
+use forebay_cluster::files::ReadError;
 use forebay_cluster::state::SlotSet;
 use forebay_journal::segments::{self, SegmentWriter};
 use parking_lot::{Condvar, Mutex};
@@ -121,16 +122,19 @@ impl AppendOnlyLog {
 
     /// Checks the segments of a snapshot of `base_size` bytes, and continues them. Returns true if they
     /// were damaged, and then calls `on_damage` before it changes them. Blocks.
-    pub fn recover(&self, first: u64, base_size: u64, on_damage: impl FnOnce()) -> bool {
+    ///
+    /// # Errors
+    /// When a file cannot be read. The log is then unchanged.
+    pub fn recover(&self, first: u64, base_size: u64, on_damage: impl FnOnce()) -> Result<bool, ReadError> {
         let mut slots = SlotSet::new();
         let recovered = segments::recover(&self.directory, first, on_damage, |frame| {
             slots.extend(whole_records(frame).filter_map(Record::slot_of_begin));
-        });
+        })?;
         *self.files.lock() = SegmentWriter::new(&self.directory, recovered.end);
         let next = recovered.is_cut.then_some(recovered.end.map_or(first, |end| end.segment + 1));
         let size = segments::size(&self.directory);
         self.update(|buffer| buffer.resume(next.filter(|_| self.is_on), slots, (base_size, size)));
-        recovered.was_damaged
+        Ok(recovered.was_damaged)
     }
 
     /// Gives the segments a suffix, because their snapshot is not used. True if there were any. Blocks.

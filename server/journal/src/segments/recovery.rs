@@ -2,12 +2,13 @@
 //!
 //! A crash can leave any bytes behind the last sync. They are cut off. An invalid frame *before* the
 //! last sync is damage, which the length mark or the next segment shows. Then the files are kept aside.
+//! An error of the disk is neither: all reads come before the first change, and such an error ends them.
 
 use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
-use forebay_cluster::files::{self, LengthMark, Level};
+use forebay_cluster::files::{self, LengthMark, Level, ReadError};
 use tracing::{error, warn};
 
 use super::{FILE, GAP, LogOffset, SegmentReader, follows, numbers, path_of, remove, size_of_segment};
@@ -24,22 +25,30 @@ pub struct Recovered {
 /// Checks the log that begins with the segment `first`, and calls `visit` with the content of each
 /// valid frame. That includes the frames behind the last commit point. `on_damage` is called before
 /// a damaged log is changed.
-pub fn recover(directory: &Path, first: u64, on_damage: impl FnOnce(), mut visit: impl FnMut(&[u8])) -> Recovered {
+///
+/// # Errors
+/// When a file cannot be read. The log is then unchanged.
+pub fn recover(
+    directory: &Path,
+    first: u64,
+    on_damage: impl FnOnce(),
+    mut visit: impl FnMut(&[u8]),
+) -> Result<Recovered, ReadError> {
     let (mut valid, mut end) = (None::<LogOffset>, None);
     for segment in first.. {
         let continues = |length_before| valid.is_none_or(|valid| valid.length == length_before);
-        let Some((mut reader, _)) = SegmentReader::open(directory, segment).filter(|(_, it)| continues(*it)) else {
+        let Some((mut reader, _)) = SegmentReader::open(directory, segment)?.filter(|(_, it)| continues(*it)) else {
             break;
         };
-        while let Some(commits) = reader.next() {
+        while let Some(commits) = reader.next()? {
             visit(&reader.content);
             end = commits.then_some(LogOffset { segment, length: reader.offset }).or(end);
         }
         valid = Some(LogOffset { segment, length: reader.offset });
     }
-    let (mut length_mark, level) = LengthMark::open(&directory.join(FILE));
+    let (mut length_mark, level) = LengthMark::open(&directory.join(FILE))?;
     let was_damaged =
-        was_synced_beyond(directory, valid.unwrap_or(LogOffset { segment: first, length: 0 }), first, level);
+        was_synced_beyond(directory, valid.unwrap_or(LogOffset { segment: first, length: 0 }), first, level)?;
     if was_damaged {
         on_damage();
     }
@@ -47,13 +56,16 @@ pub fn recover(directory: &Path, first: u64, on_damage: impl FnOnce(), mut visit
     if let Err(error) = &cut {
         error!("the end of the append-only log cannot be removed, so a snapshot will replace the log: {error}");
     }
-    Recovered { end, was_damaged, is_cut: cut.is_ok() }
+    Ok(Recovered { end, was_damaged, is_cut: cut.is_ok() })
 }
 
 /// Adds a suffix to the names of all segments, because their snapshot is not used. Returns true if
 /// there were any.
 pub fn set_aside(directory: &Path, suffix: &str) -> bool {
-    let numbers = numbers(directory);
+    let numbers = numbers(directory).unwrap_or_else(|error| {
+        error!("{} cannot be listed, so its {FILE}.* keep their names: {error}", directory.display());
+        Vec::new()
+    });
     for path in numbers.iter().map(|number| path_of(directory, *number)) {
         if let Err(error) = fs::rename(&path, files::with_suffix(&path, suffix)) {
             error!("{} is not used, and could not be renamed: {error}", path.display());
@@ -82,15 +94,16 @@ pub fn keep_copy(directory: &Path, first: u64, end: LogOffset, suffix: &str) -> 
 }
 
 /// True if the disk once had more of the log than the valid frames up to `valid`.
-fn was_synced_beyond(directory: &Path, valid: LogOffset, first: u64, level: Level) -> bool {
-    let later = numbers(directory).into_iter().filter(|number| follows(valid.segment + 1, *number));
-    let lengths_before = later.filter_map(|number| Some((number, SegmentReader::open(directory, number)?.1)));
-    match lengths_before.min() {
+fn was_synced_beyond(directory: &Path, valid: LogOffset, first: u64, level: Level) -> Result<bool, ReadError> {
+    let numbers = numbers(directory).map_err(ReadError::of(directory))?;
+    let later = numbers.into_iter().filter(|number| follows(valid.segment + 1, *number));
+    let mut opened = later.filter_map(|number| SegmentReader::open(directory, number).transpose());
+    Ok(match opened.next().transpose()?.map(|(reader, length_before)| (reader.number, length_before)) {
         // A segment begins only after the one before was synced.
         Some((_, length_before)) if length_before != GAP => true,
         Some((after_gap, _)) if level.file >= after_gap => false,
         _ => follows(first, level.file) && LogOffset { segment: level.file, length: level.reached } > valid,
-    }
+    })
 }
 
 fn cut(
@@ -105,10 +118,14 @@ fn cut(
         Some(end) if number == end.segment => end.length,
         _ => 0,
     };
-    let own = numbers(directory).into_iter().filter(|number| follows(first, *number));
-    let too_long: Vec<_> =
-        own.filter(|it| size_of_segment(directory, *it) > kept_length(*it) || kept_length(*it) == 0).collect();
-    let bytes: u64 = too_long.iter().map(|number| size_of_segment(directory, *number) - kept_length(*number)).sum();
+    let (mut too_long, mut bytes) = (Vec::new(), 0);
+    for number in numbers(directory)?.into_iter().filter(|number| follows(first, *number)) {
+        let excess = size_of_segment(directory, number)?.saturating_sub(kept_length(number));
+        if excess > 0 || kept_length(number) == 0 {
+            too_long.push(number);
+            bytes += excess;
+        }
+    }
     let place = path_of(directory, end.map_or(first, |end| end.segment));
     let (place, length) = (place.display(), end.map_or(0, |end| end.length));
     if is_damaged {

@@ -1,3 +1,5 @@
+use std::error::Error;
+
 use tempfile::TempDir;
 
 use super::*;
@@ -18,10 +20,11 @@ fn log() -> (TempDir, SegmentWriter) {
 /// The content after a start, and true if the start has found damage.
 fn recovered(directory: &TempDir) -> (String, bool) {
     let (Recovered { end, was_damaged, is_cut }, mut content) =
-        (recover(directory.path(), FIRST, || {}, |_| {}), Vec::new());
+        (recover(directory.path(), FIRST, || {}, |_| {}).unwrap(), Vec::new());
     assert!(is_cut);
     if let Some(end) = end {
-        read(directory.path(), FIRST, end, |frame| io::Write::write_all(&mut content, frame)).unwrap();
+        let collect = |frame: &[u8]| io::Write::write_all(&mut content, frame).map_err(Box::<dyn Error>::from);
+        read(directory.path(), FIRST, end, collect).unwrap();
     }
     (String::from_utf8(content).unwrap(), was_damaged)
 }
@@ -40,7 +43,8 @@ fn a_torn_end_is_cut_off_and_the_log_continues() {
         writer.append(FIRST + 1, false, &[b"e", b"ee"], true).unwrap();
         change(&directory, FIRST + 1, |content| content.truncate(content.len() - lost));
         assert_eq!(recovered(&directory), ("abcd".to_owned(), false));
-        let mut writer = SegmentWriter::new(directory.path(), recover(directory.path(), FIRST, || {}, |_| {}).end);
+        let mut writer =
+            SegmentWriter::new(directory.path(), recover(directory.path(), FIRST, || {}, |_| {}).unwrap().end);
         writer.append(FIRST + 2, false, &[b"f"], true).unwrap();
         assert_eq!(recovered(&directory), ("abcdf".to_owned(), false));
     }
@@ -48,7 +52,7 @@ fn a_torn_end_is_cut_off_and_the_log_continues() {
 
 #[test]
 fn each_changed_byte_is_reported_and_nothing_behind_it_is_used() {
-    let size = size_of_segment(log().0.path(), FIRST) as usize;
+    let size = size_of_segment(log().0.path(), FIRST).unwrap() as usize;
     for (segment, at) in [FIRST, FIRST + 1].into_iter().flat_map(|segment| (0..size).map(move |at| (segment, at))) {
         let (directory, _) = log();
         change(&directory, segment, |content| content[at] ^= 0x20);
@@ -93,6 +97,6 @@ fn frames_behind_a_gap_count_only_for_a_later_snapshot() {
     writer.append(FIRST + 2, true, &[b"e"], true).unwrap();
     writer.sync().unwrap();
     assert_eq!((writer.end(FIRST), writer.end(FIRST + 2).map(|end| end.segment)), (before, Some(FIRST + 2)));
-    assert_eq!(recover(directory.path(), FIRST + 2, || {}, |_| {}).end, writer.end(FIRST + 2));
+    assert_eq!(recover(directory.path(), FIRST + 2, || {}, |_| {}).unwrap().end, writer.end(FIRST + 2));
     assert_eq!(recovered(&directory), ("abcd".to_owned(), false));
 }

@@ -66,7 +66,7 @@ impl SegmentWriter {
         };
         file.sync_data().inspect_err(|_| self.file = None)?;
         self.is_synced = true;
-        let length_mark = self.length_mark.get_or_insert_with(|| LengthMark::open(&self.directory.join(FILE)).0);
+        let length_mark = self.length_mark.get_or_insert_with(|| LengthMark::new(&self.directory.join(FILE)));
         length_mark.raise(Level { file: written.segment, reached: written.length });
         Ok(())
     }

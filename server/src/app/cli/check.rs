@@ -130,7 +130,7 @@ async fn check_configured(config: &Config) -> Findings {
 /// The groups of `--tables`, or the reasons why there are none.
 async fn list_tables(config: &Config) -> (ServedTables, Vec<Diagnostic>) {
     // The exclusions get their traces, as at a start.
-    let _former = tables::saved(config).and_then(|file| file.read());
+    let _former = tables::saved(config).map(|file| file.read());
     let Some((origin, selection)) = tables::wanted(config) else {
         return (ServedTables::default(), tables::unmatched_exclusions(config).await);
     };

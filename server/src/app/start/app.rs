@@ -113,7 +113,7 @@ impl App {
             let address = NodeAddress::find(config).await?;
             let ports = Ports::of(&listeners);
             let tls = config.tls.as_ref().map(ClientTls::read).transpose().map_err(StartError::Diagnostics)?;
-            let origin = start_origin(config).await.map_err(StartError::Diagnostics)?;
+            let origin = start_origin(config).await?;
             let (joining, cluster) = match (&config.role, listeners.cluster.take()) {
                 (ClusterRole::Member(cluster), Some(peer_listeners)) => {
                     let succession = survivor.as_ref().map(Survivor::succession);
@@ -137,7 +137,7 @@ impl App {
             if let Some(survivor) = survivor.take() {
                 survivor.hand_over(&node);
             }
-            snapshot::load::open(&node.snapshots);
+            snapshot::load::open(&node.snapshots)?;
             if node.snapshots.has_file() {
                 groups::key_types::find_at_start(&node.cache).await;
             }
@@ -272,10 +272,10 @@ impl Ports {
     }
 }
 
-async fn start_origin(config: &Config) -> Result<Option<Arc<Origin>>, Vec<Diagnostic>> {
+async fn start_origin(config: &Config) -> Result<Option<Arc<Origin>>, StartError> {
     let Some(origin) = &config.origin else { return Ok(None) };
-    timelines::restore(origin, config.identity.data_dir.as_deref()).await;
-    let origin = Origin::start(origin.clone(), config.groups.clone()).await?;
+    timelines::restore(origin, config.identity.data_dir.as_deref()).await?;
+    let origin = Origin::start(origin.clone(), config.groups.clone()).await.map_err(StartError::Diagnostics)?;
     origin.set_maxmemory(memory_limit(config));
     Ok(Some(Arc::new(origin)))
 }

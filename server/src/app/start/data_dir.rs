@@ -23,6 +23,8 @@ pub enum DataDirError {
         "{path}: {source}\n  hint: this user must be able to read and write the data directory (--data-dir) and its files, and the disk must have room"
     )]
     Io { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Read(#[from] files::ReadError),
     #[error(
         "{path} has no valid node id ({problem})\n  hint: nothing was changed. Start with --node-id and the id that \
          `forebay cluster status` or this node's earlier log shows. Or move this file and {LOG_FILE} away, to start as \
@@ -52,7 +54,7 @@ pub fn node_id(directory: &Path, given: Option<&NodeId>, new: impl FnOnce() -> N
     check_release(directory)?;
     files::create_directory(directory).map_err(failure(directory))?;
     data_files::make_private(directory);
-    let (path, of_log) = (directory.join(NODE_ID_FILE), id_of_log(directory));
+    let (path, of_log) = (directory.join(NODE_ID_FILE), id_of_log(directory)?);
     let id = match (read(&path)?.map(|bytes| parse(&bytes, of_log.as_ref())), of_log) {
         (Some(Ok(kept)), _) => return check(path, kept, given),
         (None, None) => return store_new(directory, given.cloned().unwrap_or_else(new)),

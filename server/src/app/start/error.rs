@@ -4,6 +4,7 @@ use std::io;
 
 use forebay_cluster::PeerTlsError;
 use forebay_cluster::discovery::DiscoveryError;
+use forebay_cluster::files::ReadError;
 use forebay_cluster::membership::MembershipError;
 use forebay_origin::Diagnostic;
 
@@ -20,6 +21,8 @@ pub enum StartError {
     DataDir(#[from] DataDirError),
     #[error("error: {0}")]
     Journal(#[from] JournalError),
+    #[error("error: {0}")]
+    Read(#[from] ReadError),
     #[error("error: {0}")]
     Membership(#[from] MembershipError),
     #[error("error: {0}")]

@@ -29,7 +29,7 @@ pub async fn with_table_groups(config: &Config) -> Result<(Config, Option<Served
     if let Some(Diagnostic { place, problem, hint, .. }) = forgotten_groups(config) {
         warn!("{place}: {problem}: {hint}");
     }
-    let saved = saved(config).and_then(|file| file.read());
+    let saved = saved(config).map_or(Ok(None), |file| file.read())?;
     let Some((origin, selection)) = wanted(config) else {
         let unmatched = unmatched_exclusions(config).await;
         return if unmatched.is_empty() { Ok((config.clone(), None)) } else { Err(StartError::Diagnostics(unmatched)) };

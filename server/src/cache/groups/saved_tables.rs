@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crc::{CRC_32_ISCSI, Crc};
 use forebay_advisor::{ServedTables, TableSelection, WithheldTable};
+use forebay_cluster::files::ReadError;
 use forebay_cluster::{Release, files};
 use forebay_origin::{Exclusions, GroupConfig, GroupKind, KeyTypes, Traces, parse_groups};
 use serde::{Deserialize, Serialize};
@@ -63,14 +64,17 @@ impl SavedTables {
 
     /// Gives the exclusions their traces, and returns the tables. `None` without a file for this
     /// selection, because another one may leave out a secret column.
-    pub fn read(&self) -> Option<ServedTables> {
-        let bytes = std::fs::read(&self.path).ok()?;
+    ///
+    /// # Errors
+    /// When the disk fails. Without the traces, a renamed secret column would be served.
+    pub fn read(&self) -> Result<Option<ServedTables>, ReadError> {
+        let Some(bytes) = files::read_optional(&self.path)? else { return Ok(None) };
         let Some((selection, tables, traces)) = parse(&bytes) else {
             warn!(file = %self.path.display(), "the saved list of tables is damaged, so the node needs the database to start");
-            return None;
+            return Ok(None);
         };
         self.exclusions.remember(traces);
-        (selection == self.selection).then_some(tables)
+        Ok((selection == self.selection).then_some(tables))
     }
 
     /// A failure is only logged, because the node works without the file.

@@ -12,9 +12,10 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use forebay_cluster::files::ReadError;
 use forebay_cluster::state::{ClusterId, Position};
 use forebay_cluster::{Release, SLOT_COUNT, levels};
-use forebay_rdb::{RdbError, RdbItem, RdbReader, write};
+use forebay_rdb::{RdbError, RdbItem, RdbProblem, RdbReader, write};
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::{FileHead, LogStart};
@@ -46,6 +47,24 @@ pub(super) enum Unreadable {
     Database { db: u16, databases: u16 },
     #[error("it has a value of the module type {0}, and Forebay has no modules")]
     Module(String),
+}
+
+impl Unreadable {
+    /// Passes on a problem with the content of the snapshot at `path` or of its log.
+    ///
+    /// # Errors
+    /// When the system has failed to read a file, whose content may be intact.
+    pub(super) fn of_content(self, path: &Path) -> Result<Unreadable, ReadError> {
+        match self {
+            Unreadable::Io(error) | Unreadable::Rdb(RdbError { problem: RdbProblem::Io(error), .. })
+                if error.kind() != io::ErrorKind::NotFound =>
+            {
+                Err(ReadError::of(path)(error))
+            }
+            Unreadable::Log(ReplayError::Read(error)) => Err(error),
+            problem => Ok(problem),
+        }
+    }
 }
 
 /// Reads the head of a file. `None` if there is no file. A file of Redis has all slots.

@@ -4,9 +4,10 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use forebay_cluster::files::ReadError;
 use forebay_cluster::state::{ClusterState, Position, SlotSet, SnapshotMark};
 use forebay_cluster::{SLOT_COUNT, files};
 use forebay_journal::segments;
@@ -23,10 +24,16 @@ use crate::replication::Host;
 /// The file of a full node may exceed its memory limit by one part in this many.
 const TOLERATED_EXCESS: u64 = 32;
 
+/// The pause before a running node reads its files again after an error of the disk.
+const READ_RETRY_PAUSE: Duration = Duration::from_secs(5);
+
 /// Reads the head of the file, if there is one. Call it once, before the node takes part in its
 /// cluster.
-pub fn open(snapshots: &Snapshots) {
-    let Some(path) = &snapshots.path else { return };
+///
+/// # Errors
+/// When the snapshot or its log cannot be read. Both are then unchanged.
+pub fn open(snapshots: &Snapshots) -> Result<(), ReadError> {
+    let Some(path) = &snapshots.path else { return Ok(()) };
     // A crash during a save leaves this file.
     let _missing = fs::remove_file(files::with_suffix(path, "new"));
     match head::read(path) {
@@ -37,14 +44,14 @@ pub fn open(snapshots: &Snapshots) {
             }
         }
         Ok(head) => *snapshots.file.lock() = head.map(Arc::new),
-        Err(problem) => set_aside_damaged(snapshots, path, &problem),
+        Err(problem) => set_aside_damaged(snapshots, path, &problem.of_content(path)?),
     }
-    open_log(snapshots, path);
+    open_log(snapshots, path)
 }
 
 /// Checks the append-only log that continues the snapshot, and keeps any other aside.
-fn open_log(snapshots: &Snapshots, path: &Path) {
-    let (Some(log), head) = (&snapshots.log, snapshots.file.lock().clone()) else { return };
+fn open_log(snapshots: &Snapshots, path: &Path) -> Result<(), ReadError> {
+    let (Some(log), head) = (&snapshots.log, snapshots.file.lock().clone()) else { return Ok(()) };
     let Some(start) = head.and_then(|head| head.log) else {
         if set_aside_log(snapshots, path) {
             error!(
@@ -53,12 +60,13 @@ fn open_log(snapshots: &Snapshots, path: &Path) {
                 segments::FILE
             );
         }
-        return;
+        return Ok(());
     };
     let on_damage = || only_copy::refuse_to_go_on(snapshots, "the append-only log is damaged or incomplete");
-    if log.recover(start.segment, path.metadata().map_or(0, |it| it.len()), on_damage) {
+    if log.recover(start.segment, path.metadata().map_or(0, |it| it.len()), on_damage)? {
         snapshots.damaged.fetch_add(1, Relaxed);
     }
+    Ok(())
 }
 
 /// Loads the whole file into a node without a cluster.
@@ -147,18 +155,38 @@ enum Source {
     Foreign,
 }
 
-/// Loads those of the slots that the files have. False if they are damaged.
+/// Loads those of the slots that the files have. False if they are damaged, or were not read.
+///
+/// After an error of the disk, a starting node exits. A node that has slots in its memory keeps them,
+/// and reads again while lost slots wait for it.
 async fn load(snapshots: &Arc<Snapshots>, host: &Arc<dyn Host>, slots: SlotSet, source: Source) -> bool {
-    let (snapshots, host) = (Arc::clone(snapshots), Arc::clone(host));
-    // After a panic, the slots would have only some of their keys.
-    let loading =
-        move || forebay_tasks::essential_blocking("restore", || load_here(&snapshots, &*host, &slots, source));
-    forebay_platform::spawn_blocking(loading).await.unwrap_or_default()
+    loop {
+        let (files, host, slots) = (Arc::clone(snapshots), Arc::clone(host), slots.clone());
+        // After a panic, the slots would have only some of their keys.
+        let loading =
+            move || forebay_tasks::essential_blocking("restore", || load_here(&files, &*host, &slots, source));
+        let error = match forebay_platform::spawn_blocking(loading).await.unwrap_or(Ok(false)) {
+            Ok(is_loaded) => return is_loaded,
+            Err(error) => error,
+        };
+        let has_slots = snapshots.core.member().is_some_and(|member| {
+            source != Source::Foreign && (0..SLOT_COUNT).any(|slot| member.replication.has_complete_data(slot))
+        });
+        if !has_slots {
+            error!("this node exits, because {error}");
+            forebay_platform::exit_with_failure().await;
+        }
+        error!("{} cannot be read, and stays as it is: {}", error.path.display(), error.source);
+        if source == Source::Copies || snapshots.is_final() {
+            return false;
+        }
+        tokio::time::sleep(READ_RETRY_PAUSE).await;
+    }
 }
 
-fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: Source) -> bool {
+fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: Source) -> Result<bool, ReadError> {
     let (_alone, began) = (snapshots.in_use.lock(), Instant::now());
-    let (Some(path), Some(head)) = (&snapshots.path, snapshots.file.lock().clone()) else { return false };
+    let (Some(path), Some(head)) = (&snapshots.path, snapshots.file.lock().clone()) else { return Ok(false) };
     let replication = snapshots.core.member().map(|member| &member.replication);
     let lock = |slot| snapshots.core.lock_slot(slot);
     let in_cluster = |position: Position| if source == Source::Foreign { FOREIGN } else { position.max(FOREIGN) };
@@ -169,7 +197,7 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     };
     let slots: SlotSet = slots.iter().filter(|slot| snapshots.may_have(&head, *slot)).filter(begins).collect();
     if slots.is_empty() {
-        return true;
+        return Ok(true);
     }
     info!(slots = slots.len(), "loading the snapshot {}", path.display());
     snapshots.core.gates.is_restoring.store(true, Relaxed);
@@ -189,10 +217,12 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     }
     budget::note_transfer();
     snapshots.core.gates.is_restoring.store(false, Relaxed);
-    let Ok(Contents { keys, expired, changes, names, .. }) =
-        result.inspect_err(|problem| set_aside_damaged(snapshots, path, problem))
-    else {
-        return false;
+    let Contents { keys, expired, changes, names, .. } = match result {
+        Ok(contents) => contents,
+        Err(problem) => {
+            set_aside_damaged(snapshots, path, &problem.of_content(path)?);
+            return Ok(false);
+        }
     };
     let (names_count, took) = (names.len(), began.elapsed());
     if head.log.is_some() {
@@ -205,7 +235,7 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     snapshots.loaded_keys.fetch_add(keys, Relaxed);
     snapshots.expired_keys.fetch_add(expired, Relaxed);
     if source == Source::Copies {
-        return true;
+        return Ok(true);
     }
     let is_exceeded = |budget| memory::used() > budget + budget / TOLERATED_EXCESS;
     if snapshots.core.settings.memory_budget().is_some_and(is_exceeded)
@@ -215,7 +245,7 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     }
     snapshots.names.lock().extend(names);
     snapshots.status.send_modify(|status| status.changes = after.changes);
-    true
+    Ok(true)
 }
 
 /// Gives the files a second name, because the next save lacks the keys that are evicted.

@@ -35,7 +35,7 @@ pub(super) fn is_recorded(snapshots: &Snapshots) -> bool {
 /// Ends the process if the directory has the only copy. It does not drain, because a drain would
 /// save.
 pub(super) fn refuse_to_go_on(snapshots: &Snapshots, problem: impl Display) {
-    if let Some(record) = record(snapshots).filter(|record| record.exists()) {
+    if let Some(record) = record(snapshots).filter(|record| record.try_exists().unwrap_or(true)) {
         error!(
             "{problem}. No other node has these keys, so this node exits, and has left its snapshot and log as they are. Fix \
              the cause, or restore the files from a backup. To start without the missing keys, remove {}",

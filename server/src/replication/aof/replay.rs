@@ -3,6 +3,7 @@
 use std::io;
 
 use arrayvec::ArrayVec;
+use forebay_cluster::files::ReadError;
 use forebay_cluster::state::{Position, SlotSet};
 use forebay_journal::segments;
 use forebay_resp::Args;
@@ -38,6 +39,8 @@ pub struct LogReplay<'r> {
 pub enum ReplayError {
     #[error("its append-only log cannot be read: {0}")]
     Io(#[from] io::Error),
+    #[error(transparent)]
+    Read(#[from] ReadError),
     #[error("its append-only log has an invalid record")]
     Malformed,
     #[error("its append-only log has keys in database {db}, but --databases is {databases}")]

@@ -6,9 +6,10 @@
 //! all records the epoch [`Version::FORMER_CLUSTER`]. No cutoff applies to them, and each write of
 //! the new cluster is newer.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 
+use forebay_cluster::files::ReadError;
 use forebay_cluster::state::{ClusterId, SlotSet};
 use forebay_cluster::{SLOT_COUNT, files};
 use forebay_journal::record::{KeyRecord, Version};
@@ -28,8 +29,8 @@ pub const CLUSTER_SUFFIX: &str = "cluster";
 /// the node takes over a slot.
 pub async fn adopt(behind: &Behind, cluster: ClusterId, of_log: Option<ClusterId>) {
     if let Some(directory) = &behind.directory {
-        let path = files::with_suffix(&directory.join(forebay_journal::FILE), CLUSTER_SUFFIX);
-        let named = read(&path);
+        let path = path_in(directory);
+        let named = behind.named_cluster;
         let is_same = named.or(of_log) == Some(cluster);
         if (is_same || adopt_records(behind).await) && named != Some(cluster) {
             let storing = forebay_platform::spawn_blocking(move || store(&path, cluster));
@@ -53,15 +54,20 @@ async fn adopt_records(behind: &Behind) -> bool {
     is_saved
 }
 
-/// `None` if the file is missing or damaged.
-fn read(path: &Path) -> Option<ClusterId> {
-    let bytes = std::fs::read(path).ok()?;
+/// The cluster that the directory names. `None` if the file is missing or damaged.
+pub(super) fn named_cluster(directory: &Path) -> Result<Option<ClusterId>, ReadError> {
+    let path = path_in(directory);
+    let Some(bytes) = files::read_optional(&path)? else { return Ok(None) };
     let text = String::from_utf8_lossy(&bytes);
     let cluster = ClusterId::parse(text.lines().next().unwrap_or_default()).ok().filter(|id| text == content(*id));
     if cluster.is_none() {
         warn!("{} is damaged, and is written again", path.display());
     }
-    cluster
+    Ok(cluster)
+}
+
+fn path_in(directory: &Path) -> PathBuf {
+    files::with_suffix(&directory.join(forebay_journal::FILE), CLUSTER_SUFFIX)
 }
 
 fn content(cluster: ClusterId) -> String {

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use forebay_cluster::state::ClusterState;
+use forebay_cluster::files::ReadError;
+use forebay_cluster::state::{ClusterId, ClusterState};
 use forebay_journal::cutoffs::Cutoffs;
 use forebay_journal::record::{KeyRecord, Version};
 use forebay_journal::{Journal, Live, dead_letters};
@@ -96,6 +97,8 @@ pub struct Behind {
     pub(super) claim_again: Notify,
     /// The version of the agreed groups that this node has taken last.
     groups_version: AtomicU64,
+    /// The cluster of the journal's records, as the directory named it at the start.
+    pub(super) named_cluster: Option<ClusterId>,
     /// True once the journal's records have versions of this node's cluster.
     pub(super) is_adopted: AtomicBool,
     pub(super) logs: Logs,
@@ -141,6 +144,8 @@ impl Behind {
             ..Behind::default()
         };
         let Some(directory) = directory else { return Ok(behind) };
+        let named = super::adoption::named_cluster(directory);
+        behind.named_cluster = named.map_err(|ReadError { path, source }| JournalError { path, source })?;
         dead_letters::check(directory);
         if Journal::is_in(directory) {
             let opened = Journal::open(directory);
