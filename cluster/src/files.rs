@@ -1,6 +1,7 @@
 //! Creates, replaces and keeps aside the files of the data directory. They contain keys, values and
 //! SQL, so only their owner may use them, under any umask.
 
+mod disk_wait;
 mod length_mark;
 mod read_error;
 
@@ -10,6 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
+pub use self::disk_wait::{AwaitedWrite, DiskWait, HANGS_AFTER};
 pub use self::length_mark::{LengthMark, Level};
 pub use self::read_error::{ReadError, is_disk_error, read_optional};
 
@@ -92,6 +94,17 @@ pub fn replace_with<T, E: From<io::Error>>(
         Ok(result)
     });
     replaced.map(|result| (file, result)).inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
+
+/// Tries whether the disk takes `length` further bytes next to `path`. The file itself stays as it is.
+///
+/// # Errors
+/// When the disk is full or fails.
+pub fn probe(path: &Path, length: usize) -> io::Result<()> {
+    let temporary = with_suffix(path, "new");
+    let _missing = fs::remove_file(&temporary);
+    let mut file = create_new(&temporary)?;
+    file.write_all(&vec![0; length]).and_then(|()| file.sync_data()).and(fs::remove_file(&temporary))
 }
 
 /// Saves `parts` in a new file `NAME.LABEL-TIME` next to `path`, and returns its path.

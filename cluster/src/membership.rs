@@ -250,6 +250,17 @@ impl Membership {
         self.node.phase.subscribe()
     }
 
+    /// The time for which the Raft log has waited for a disk that is full, fails or hangs.
+    pub fn disk_wait(&self) -> Duration {
+        self.node.writer.waiting_for()
+    }
+
+    /// Adds the fault of this node's disk to its [status](Self::status). The state lacks that fault if no
+    /// majority can write.
+    pub fn show_disk_fault(&self, reason: Option<String>) {
+        *self.node.disk_fault.lock() = reason;
+    }
+
     /// Why the node cannot be a member again without an operator's help. `None` while it can.
     /// Otherwise the process should end.
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
@@ -510,6 +521,7 @@ fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> 
         joined_epoch: AtomicU64::new(0),
         number: watch::Sender::new(None),
         phase: watch::Sender::new("starting".to_owned()),
+        disk_fault: Mutex::default(),
         failure: watch::Sender::new(None),
         is_removed: false.into(),
         closing: CancellationToken::new(),

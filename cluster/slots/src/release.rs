@@ -42,6 +42,8 @@ pub mod levels {
     pub const READ_ONLY_ROWS: Release = Release::new(0, 16);
     /// The removal of a member deletes its whole record.
     pub const WHOLE_REMOVAL: Release = Release::new(0, 16);
+    /// Slots leave a node with a bad disk. An earlier release would hand them back.
+    pub const BAD_DISKS: Release = Release::new(0, 16);
 }
 
 impl Release {

@@ -12,6 +12,7 @@
 
 mod announcement;
 mod apply;
+mod bad_disks;
 mod change;
 mod claim;
 mod current_disks;
@@ -49,6 +50,7 @@ use fixed_point::FixedPoint;
 
 pub use announcement::{Announcement, Setting, UNSET};
 pub use apply::{MAX_MEMBERS, MAX_WEIGHT, SUPPORTED_MEMBERS};
+pub use bad_disks::DiskFault;
 pub use change::{Applied, Refusal, StateChange};
 pub use facts::Facts;
 pub use journals::JournalReport;

@@ -170,7 +170,7 @@ impl Edit {
 
 /// The open file, or a database in memory in its place.
 pub(super) struct Disk {
-    /// `None` after [`Disk::close`], and after a write to a full disk.
+    /// `None` after [`Disk::close`], and after a failed write.
     database: Option<Database>,
     /// `None` for a database in memory.
     file: Option<PathBuf>,
@@ -226,7 +226,7 @@ impl Disk {
     }
 
     /// Applies all changes in one transaction, and returns when they are on the disk. Blocks. After
-    /// [`DiskError::Full`], the same changes can be written again, with further ones behind them.
+    /// an error, the same changes can be written again if [`Self::can_reopen`], with further ones behind them.
     pub(super) fn write(&mut self, edits: &[Edit]) -> Result<(), DiskError> {
         if let (None, Some(file)) = (&self.database, &self.file) {
             self.database = Some(open_database(file)?);
@@ -251,14 +251,16 @@ impl Disk {
             transaction.commit()?;
             Ok(())
         })();
-        match written {
-            Err(redb::Error::Io(error)) if files::is_full(&error) && self.file.is_some() => {
+        if let Err(error) = written {
+            if self.can_reopen() {
                 // After an error, redb refuses all writes until the file is opened again.
                 self.database = None;
                 self.database = self.file.as_deref().and_then(|file| open_database(file).ok());
-                return Err(io_error(self.path.clone(), &error));
             }
-            written => written.map_err(|error| self.failure(error))?,
+            return Err(match error {
+                redb::Error::Io(error) => io_error(self.path.clone(), &error),
+                error => self.failure(error),
+            });
         }
         self.reserve();
         self.slow_writes.note(&self.path, began);
@@ -267,6 +269,11 @@ impl Disk {
             length_mark.raise(commits);
         }
         Ok(())
+    }
+
+    /// False for a database in memory, and after [`Self::close`].
+    pub(super) fn can_reopen(&self) -> bool {
+        self.file.is_some()
     }
 
     /// Closes the file, so that it can be opened again.

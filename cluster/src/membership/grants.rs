@@ -172,6 +172,10 @@ impl Grants {
         if self.ended.contains_key(&(number, incarnation)) {
             return Verdict::NotNow;
         }
+        // Such a member counts as silent, so it is declared down. A leader first hands its leadership on.
+        if number != self.me && epoch < state.epoch() && state.should_step_down(member) {
+            return Verdict::NotNow;
+        }
         self.heard.insert(number, Contact { incarnation, at: now, has_called: true });
         self.drained_since.entry(number).and_modify(|since| *since = now);
         // If the member still follows a state from before the last change of its status, it may

@@ -52,6 +52,13 @@ impl LocalNode {
             if !leadership.is_sure {
                 continue;
             }
+            let steps_down = || state.member(raft_node.identity.number).is_some_and(|me| state.should_step_down(me));
+            if resigned_in != leadership.term && !self.writer.waiting_for().is_zero() && steps_down() {
+                resigned_in = leadership.term;
+                tracing::warn!("cluster: this leader cannot write its Raft log, so it hands the leadership on");
+                raft_node.transfer_leadership(&state).await;
+                continue;
+            }
             // Renewals follow heartbeats, so a timeout would always just miss a round.
             let timeout = raft_node.grants.lock().next_timeout(now);
             if let Some(timeout) = timeout.filter(|at| *at < now + self.timing.heartbeat) {
@@ -108,7 +115,12 @@ impl LocalNode {
     fn propose_as_leader(self: &Arc<LocalNode>, change: StateChange) {
         match &change {
             StateChange::Down { number, .. } => {
-                tracing::warn!("cluster: node {number} is declared down, because it stopped renewing its lease")
+                let state = self.state();
+                if state.member(*number).is_some_and(|member| state.should_step_down(member)) {
+                    tracing::warn!("cluster: node {number} is declared down, because it cannot write its Raft log")
+                } else {
+                    tracing::warn!("cluster: node {number} is declared down, because it stopped renewing its lease")
+                }
             }
             StateChange::Lose { number } => {
                 tracing::warn!("cluster: node {number} is lost: its slots go to other nodes")

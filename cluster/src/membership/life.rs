@@ -257,6 +257,12 @@ impl LocalNode {
                 self.joined_epoch.store(state.epoch(), Ordering::Release);
                 return Ok(());
             }
+            // The node would not learn that it has joined, and would only be declared down again.
+            if self.writer.waiting_for() >= self.timing.down_after {
+                self.set_phase("waiting to join until the Raft log can be written");
+                tokio::time::sleep(self.timing.greeting).await;
+                continue;
+            }
             join_limit.limit = join_limit.limit.max(self.timing.longest_in(&state).join_limit);
             // A node that forms the cluster has a log before it is a member. If the proposal named
             // the number of this log (`log_of`), the leader would take the node for a removed

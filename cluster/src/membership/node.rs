@@ -66,6 +66,8 @@ pub(super) struct LocalNode {
     pub(super) number: watch::Sender<Option<NodeNumber>>,
     /// See [`Membership::phase`](super::Membership::phase).
     pub(super) phase: watch::Sender<String>,
+    /// See [`Membership::show_disk_fault`](super::Membership::show_disk_fault).
+    pub(super) disk_fault: Mutex<Option<String>>,
     /// See [`Membership::failure`](super::Membership::failure).
     pub(super) failure: watch::Sender<Option<String>>,
     /// True if the cluster has refused this node, and has [removed](super::removed) its number.

@@ -237,6 +237,9 @@ impl LocalNode {
 
     /// Writes an entry into the log, as the leader.
     pub(super) async fn write(&self, raft_node: &RaftNode, command: Command, timeout: Duration) -> AttemptResult {
+        if !self.writer.has_room() {
+            return AttemptResult::NotNow("the leader's disk does not keep up".to_owned());
+        }
         match tokio::time::timeout(timeout, raft_node.raft.client_write(command)).await {
             Ok(Ok(written)) => AttemptResult::Applied(written.data),
             Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => {

@@ -102,9 +102,10 @@ impl LocalNode {
         let now = Instant::now();
         let metrics = self.raft_node.get().map(RaftNode::metrics);
         let membership = metrics.as_ref().map(|metrics| metrics.membership_config.membership());
+        let disk_fault = self.disk_fault.lock().as_ref().map(|reason| format!(", with a bad disk: {reason}"));
         Status {
             number: self.raft_node.get().map(|raft_node| raft_node.identity.number),
-            phase: self.phase.borrow().clone(),
+            phase: format!("{}{}", *self.phase.borrow(), disk_fault.unwrap_or_default()),
             leader: self.raft_node.get().and_then(RaftNode::leader),
             term: metrics.as_ref().map_or(0, |metrics| metrics.current_term),
             last_log: metrics.as_ref().and_then(|metrics| metrics.last_log_index),

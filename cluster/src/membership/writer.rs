@@ -2,8 +2,9 @@
 //! its next transaction. Thus one sync is enough for many entries, and the disk never blocks a
 //! thread of tokio.
 //!
-//! If the disk is full, the writes wait until it has room. Raft stops on this node meanwhile, but the
-//! process keeps its memory, which may have the last copy of keys.
+//! If the disk is full or fails, the writes wait until it works again. Raft stops on this node meanwhile,
+//! but the process keeps its memory, which may have the last copy of keys. Each attempt opens and checks
+//! the file again, and repeats all changes, because the system may have dropped the pages of a failed sync.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -14,6 +15,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::disk::{Disk, DiskError, Edit};
+use crate::files::DiskWait;
 
 /// The most jobs that the thread takes from the queue before it writes a transaction. The
 /// transaction also contains the [`Job::Lazy`] writes that the thread took earlier and has not
@@ -27,8 +29,8 @@ const MAX_WAITING: usize = 4096;
 /// When the queue is full, [`Writer::close`] waits for this time before it tries again.
 const UNTIL_ROOM: Duration = Duration::from_millis(10);
 
-/// The pause between two attempts to write to a full disk.
-const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
+/// The pause between two attempts to write to a bad disk.
+const BAD_DISK_PAUSE: Duration = Duration::from_millis(200);
 
 /// Called when a write is on the disk, or has failed.
 type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -44,25 +46,41 @@ enum Job {
 #[derive(Clone)]
 pub(super) struct Writer {
     jobs: mpsc::Sender<Job>,
+    wait: DiskWait,
 }
 
 impl Writer {
     /// Starts the thread.
     pub(super) fn start(disk: Disk) -> io::Result<Writer> {
         let (jobs, queue) = mpsc::channel(MAX_WAITING);
-        let mut batches = Batches { disk, failure: None, edits: Vec::new(), waiting: Vec::new(), is_full: false };
+        let mut batches = Batches { disk, failure: None, edits: Vec::new(), waiting: Vec::new(), is_retrying: false };
         if forebay_platform::is_simulated() {
             forebay_platform::simulate_writer(queue, BATCH, move |jobs| batches.write(jobs));
         } else {
             let writing = move || forebay_tasks::essential_blocking("raft-log", || batches.run(queue));
             thread::Builder::new().name("raft-log".to_owned()).spawn(writing)?;
         }
-        Ok(Writer { jobs })
+        Ok(Writer { jobs, wait: DiskWait::default() })
+    }
+
+    /// The time for which writes have waited without progress, because the disk hangs, fails or is full.
+    pub(super) fn waiting_for(&self) -> Duration {
+        self.wait.time()
+    }
+
+    /// False if so many writes wait that further proposals could fill the queue, which would end Raft.
+    pub(super) fn has_room(&self) -> bool {
+        self.jobs.capacity() > MAX_WAITING / 2
     }
 
     /// Writes after all earlier writes. Calls `done` when the data is on the disk, or when the
     /// write has failed.
     pub(super) fn write_then(&self, edits: Vec<Edit>, done: impl FnOnce(io::Result<()>) + Send + 'static) {
+        let awaited = self.wait.begin();
+        let done = move |result| {
+            drop(awaited);
+            done(result);
+        };
         match self.jobs.try_send(Job::Write(edits, Box::new(done))) {
             Err(TrySendError::Full(Job::Write(_, done))) => done(Err(full())),
             Err(TrySendError::Closed(Job::Write(_, done))) => done(Err(closed())),
@@ -107,19 +125,19 @@ fn closed() -> io::Error {
 /// The state of the thread.
 struct Batches {
     disk: Disk,
-    /// After a failed write the content of the disk is unknown. All later writes fail too, until
-    /// the node restarts.
+    /// Set if the file cannot be opened again after a failed write, because it is damaged. All later writes
+    /// fail too, until the node restarts.
     failure: Option<String>,
     edits: Vec<Edit>,
     waiting: Vec<Done>,
-    /// True if the last attempt has found the disk full.
-    is_full: bool,
+    /// True if the last attempt has failed, and will be repeated.
+    is_retrying: bool,
 }
 
 impl Batches {
     fn run(mut self, mut queue: mpsc::Receiver<Job>) {
         let mut jobs = Vec::new();
-        while self.is_full && !queue.is_closed() || queue.blocking_recv_many(&mut jobs, BATCH) > 0 {
+        while self.is_retrying && !queue.is_closed() || queue.blocking_recv_many(&mut jobs, BATCH) > 0 {
             let ControlFlow::Continue(pause) = self.write(std::mem::take(&mut jobs)) else { return };
             if let Some(pause) = pause {
                 thread::sleep(pause);
@@ -130,7 +148,7 @@ impl Batches {
 
     /// Continues with a pause if the write must be repeated.
     fn write(&mut self, jobs: Vec<Job>) -> ControlFlow<(), Option<Duration>> {
-        let Batches { disk, failure, edits, waiting, is_full } = self;
+        let Batches { disk, failure, edits, waiting, is_retrying } = self;
         let mut close = None;
         for job in jobs {
             match job {
@@ -150,17 +168,19 @@ impl Batches {
         }
         if failure.is_none() && !edits.is_empty() {
             match disk.write(edits) {
-                Ok(()) if std::mem::take(is_full) => tracing::info!("the Raft log is written again"),
+                Ok(()) if std::mem::take(is_retrying) => tracing::info!("the Raft log is written again"),
                 Ok(()) => {}
-                Err(problem @ DiskError::Full { .. }) if close.is_none() => {
-                    if !std::mem::replace(is_full, true) {
+                Err(problem @ (DiskError::Full { .. } | DiskError::Io { .. }))
+                    if close.is_none() && disk.can_reopen() =>
+                {
+                    if !std::mem::replace(is_retrying, true) {
                         tracing::error!("this node keeps its keys, but cannot follow its cluster for now: {problem}");
                     }
-                    return ControlFlow::Continue(Some(FULL_DISK_PAUSE));
+                    return ControlFlow::Continue(Some(BAD_DISK_PAUSE));
                 }
                 Err(problem) => {
                     tracing::error!("this node no longer takes part in the cluster: {problem}");
-                    (*failure, *is_full) = (Some(problem.to_string()), false);
+                    (*failure, *is_retrying) = (Some(problem.to_string()), false);
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! Nodes die, hang, join, leave and lose their links or disks.
 
 mod append_only;
+mod bad_disks;
 mod defaults;
 mod kills;
 mod last_copies;

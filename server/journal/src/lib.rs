@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use forebay_cluster::files::LengthMark;
+use forebay_cluster::files::{DiskWait, HANGS_AFTER, LengthMark};
 use forebay_cluster::state::SlotSet;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -58,6 +58,9 @@ pub type Live = HashMap<Bytes, (Version, Bytes)>;
 pub struct Journal {
     messages: Mutex<Option<mpsc::Sender<Message>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
+    wait: DiskWait,
+    /// The reason why the last write has failed.
+    error: Mutex<Option<Arc<str>>>,
     /// True if the start has found damage.
     pub was_damaged: bool,
 }
@@ -68,6 +71,7 @@ enum Message {
     Find { key: Bytes, answer: oneshot::Sender<Option<Bytes>> },
     ListOutside { slots: SlotSet, answer: oneshot::Sender<Vec<(Bytes, Version, Bytes)>> },
     Adopt { answer: oneshot::Sender<Result<(), Arc<str>>> },
+    Probe { answer: oneshot::Sender<Result<(), Arc<str>>> },
 }
 
 impl Journal {
@@ -99,12 +103,13 @@ impl Journal {
         let (path, was_damaged) = (directory.join(FILE), pages.as_ref().is_some_and(|pages| pages.was_damaged));
         let (messages, mut inbox) = mpsc::channel(MAX_WAITING);
         let messages = Mutex::new(Some(messages));
+        let (wait, error) = Default::default();
         if forebay_platform::is_simulated() {
             forebay_platform::simulate_writer(inbox, MAX_TOGETHER, move |messages| {
                 write_together(&path, &mut pages, messages, &mut false);
                 ControlFlow::Continue(None)
             });
-            return Ok(Journal { messages, thread: Mutex::new(None), was_damaged });
+            return Ok(Journal { messages, thread: Mutex::new(None), wait, error, was_damaged });
         }
         let mut is_restart = false;
         let thread = forebay_tasks::thread("journal", move || {
@@ -115,7 +120,7 @@ impl Journal {
             }
             write(&path, &mut pages, &mut inbox);
         })?;
-        Ok(Journal { messages, thread: Mutex::new(Some(thread)), was_damaged })
+        Ok(Journal { messages, thread: Mutex::new(Some(thread)), wait, error, was_damaged })
     }
 
     /// Returns when the record is on disk.
@@ -173,6 +178,24 @@ impl Journal {
         self.save(|answer| Message::Adopt { answer }).await
     }
 
+    /// The reason why the last write has failed.
+    pub fn error(&self) -> Option<Arc<str>> {
+        self.error.lock().clone()
+    }
+
+    /// True if a write has waited for the disk for [`HANGS_AFTER`].
+    pub fn hangs(&self) -> bool {
+        self.wait.time() >= HANGS_AFTER
+    }
+
+    /// After a failed write, tries whether the disk works again. A node that has given its slots away
+    /// gets no write that would show it.
+    pub async fn probe(&self) {
+        if self.error().is_some() {
+            let _noted = self.save(|answer| Message::Probe { answer }).await;
+        }
+    }
+
     /// Sends a message, and waits until its result is on disk.
     async fn save(
         &self,
@@ -181,8 +204,11 @@ impl Journal {
         let (answer, written) = oneshot::channel();
         let gone = || Arc::from("the journal is closed");
         let messages = self.messages.lock().clone().ok_or_else(gone)?;
+        let _awaited = self.wait.begin();
         messages.send(message(answer)).await.map_err(|_| gone())?;
-        written.await.unwrap_or_else(|_| Err(Arc::from("the journal has failed with an internal error")))
+        let result = written.await.unwrap_or_else(|_| Err(Arc::from("the journal has failed with an internal error")));
+        *self.error.lock() = result.clone().err();
+        result
     }
 
     /// Closes the journal, and waits until all earlier messages are written.
@@ -219,7 +245,7 @@ fn write_together(path: &Path, pages: &mut Option<Pages>, messages: Vec<Message>
 /// Answers the messages without a file, which has no records to confirm or to list.
 fn refuse(messages: Vec<Message>, reason: &Arc<str>) {
     for message in messages {
-        if let Message::Append { answer, .. } | Message::Adopt { answer } = message {
+        if let Message::Append { answer, .. } | Message::Adopt { answer } | Message::Probe { answer } = message {
             let _gone = answer.send(Err(Arc::clone(reason)));
         }
     }

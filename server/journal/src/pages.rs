@@ -25,6 +25,9 @@ const REWRITE_SHARE: u64 = 4;
 /// After a rewrite has failed, the file must grow by this many bytes until the next attempt.
 const REWRITE_AGAIN: u64 = 1 << 20;
 
+/// After a failed write, the disk counts as working when it has room for this many bytes.
+const PROBE_BYTES: usize = 256 << 10;
+
 pub(super) struct Pages {
     path: PathBuf,
     pub(super) file: File,
@@ -153,6 +156,10 @@ impl Pages {
                 Message::Adopt { answer } => {
                     let _gone = answer.send(self.adopt().map_err(|error| Arc::from(error.to_string())));
                 }
+                Message::Probe { answer } => {
+                    let probed = files::probe(&self.path, PROBE_BYTES).and_then(|()| self.put(&[], true));
+                    let _gone = answer.send(probed.map_err(|error| Arc::from(error.to_string())));
+                }
                 Message::Find { key, answer } => {
                     let _gone = answer.send(self.live.get(&key).map(|(_, record)| record.clone()));
                 }
@@ -205,7 +212,7 @@ impl Pages {
                     line::put(&mut out, APPENDED, key, *version, record);
                 }
                 Message::Confirm { key, version } => line::put(&mut out, CONFIRMED, key, *version, &[]),
-                Message::Find { .. } | Message::ListOutside { .. } | Message::Adopt { .. } => {}
+                Message::Find { .. } | Message::ListOutside { .. } | Message::Adopt { .. } | Message::Probe { .. } => {}
             }
         }
         (out, waits)

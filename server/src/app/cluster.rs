@@ -8,6 +8,7 @@
 //! [`follow`]: mod@follow
 
 pub mod announcing;
+pub mod disk_faults;
 pub(crate) mod follow;
 pub mod slot_tasks;
 pub mod survivor;

@@ -224,7 +224,7 @@ impl AgreedGroups {
 
 /// Runs work whose time grows with the number of groups. It would delay the other tasks of its runtime.
 async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match forebay_platform::spawn_blocking(work).await.map_err(JoinError::try_into_panic) {
+    match forebay_platform::spawn_computation(work).await.map_err(JoinError::try_into_panic) {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime shuts down.

@@ -9,7 +9,7 @@ use forebay_resp::{Args, Reply};
 use smallvec::SmallVec;
 
 use super::database::flight::Joined;
-use super::local::gates;
+use super::local::{bad_disk, gates};
 use super::remote::forward::ForwardOutcome;
 use super::remote::retries::RetryBudget;
 use super::remote::{ahead, forward};
@@ -72,6 +72,11 @@ pub enum Wait {
     /// Replicas, because a write's slot has too few for `--min-acks`. Otherwise as
     /// [`Wait::Unsettled`].
     NoReplicas {
+        epoch: u64,
+    },
+    /// A disk that works again, or the move of the write's slot to another one. Otherwise as
+    /// [`Wait::Unsettled`].
+    BadDisk {
         epoch: u64,
     },
     /// A save or a transfer that has yet to read the keys of this write. The request then runs again.
@@ -168,7 +173,7 @@ impl Engine {
         let command = self.resolved(args);
         let mut clock = self.node.clock.instant();
         match wait {
-            Wait::Unsettled { epoch } | Wait::NoReplicas { epoch } => {
+            Wait::Unsettled { epoch } | Wait::NoReplicas { epoch } | Wait::BadDisk { epoch } => {
                 if let Some(done) = Box::pin(self.read_without_owner(session, args, reply, retries)).await {
                     return self.end(session, command, args, reply, done, &mut clock);
                 }
@@ -183,9 +188,11 @@ impl Engine {
                     // The client's own process screens the read again, and asks the owner.
                     (true, _) if session.caller.is_relayed => Step::Misplaced { epoch: 0 },
                     (true, _) => self.run_again(session, args, reply, load_results),
-                    (false, _) if matches!(wait, Wait::NoReplicas { .. }) => {
+                    (false, _) if !matches!(wait, Wait::Unsettled { .. }) => {
                         self.keep_script(command, args);
-                        self.answer_error(session, &CommandError::text(NO_REPLICAS), reply);
+                        let error =
+                            if matches!(wait, Wait::BadDisk { .. }) { bad_disk::STILL_BAD } else { NO_REPLICAS };
+                        self.answer_error(session, &CommandError::text(error), reply);
                         Step::Done
                     }
                     (false, EntryPort::Peer) => Step::Misplaced { epoch: self.node.topology.load().epoch() },

@@ -9,6 +9,7 @@
 //! | `reader` | reads them |
 //! | `names` | chooses the loaded keys that a restart loads again |
 //! | `only_copy` | keeps a single node from starting without its data |
+//! | `refusals` | refuses the writes that a bad disk cannot store |
 //! | `space` | watches the room on the disk |
 //!
 //! With `appendonly`, the [log](crate::replication::aof) continues the snapshot, and each save compacts it.
@@ -43,6 +44,7 @@ pub mod load;
 mod names;
 mod only_copy;
 mod reader;
+mod refusals;
 pub mod restore;
 pub mod save;
 pub mod schedule;
@@ -57,7 +59,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::files::DiskSpace;
-use forebay_cluster::state::{ClusterId, Position, SlotSet};
+use forebay_cluster::state::{ClusterId, DiskFault, Position, SlotSet};
 use forebay_origin::{GroupConfig, Groups, KeyKind, Origin, WriteStrategy};
 use forebay_store::{KEPT, Key, Keyspace, LentEntry, UnixMillis};
 use parking_lot::Mutex;
@@ -89,6 +91,8 @@ pub struct Snapshots {
     log: Option<Arc<AppendOnlyLog>>,
     /// The room on the data directory's disk, as it was measured last.
     pub disk_space: Mutex<Option<DiskSpace>>,
+    /// The present fault of that disk, which all views show.
+    pub disk_fault: watch::Sender<Option<DiskFault>>,
     /// `--save`, or the value of `CONFIG SET save`.
     interval: watch::Sender<Option<Duration>>,
     /// `--restore-wait`.
@@ -193,6 +197,7 @@ impl Snapshots {
             path: directory.map(|directory| directory.join(FILE)),
             log,
             disk_space: Mutex::default(),
+            disk_fault: watch::Sender::new(None),
             interval: watch::Sender::new(interval),
             restore_wait,
             file: Mutex::default(),
@@ -283,31 +288,6 @@ impl Snapshots {
     /// The files with damaged content that this node has kept aside.
     pub fn damaged_files(&self) -> u64 {
         self.core.identity.damaged_files as u64 + self.damaged.load(Relaxed)
-    }
-
-    /// Checks that a command may add data. Removals may always run, because they can be invalidations.
-    ///
-    /// # Errors
-    /// The reply, if the append-only log fails, or if `stop-writes-on-bgsave-error` is set and the saves
-    /// of `--save` fail.
-    #[inline]
-    pub fn check_last_save(&self) -> Result<(), String> {
-        let may_refuse = self.core.settings.stops_writes_if_unsaved.load(Relaxed)
-            || self.log.as_ref().is_some_and(|log| log.is_failing());
-        if may_refuse { self.refusal_of_writes() } else { Ok(()) }
-    }
-
-    #[cold]
-    fn refusal_of_writes(&self) -> Result<(), String> {
-        // A node that only has replicas forwards its clients' writes to owners, whose logs may work.
-        if let Some(reason) =
-            self.active_log().filter(|_| !self.core.roles.serves_none()).and_then(|it| it.status().error)
-        {
-            return Err(format!("MISCONF Errors writing to the AOF file: {reason}"));
-        }
-        let (status, stops) = (self.status.borrow(), self.core.settings.stops_writes_if_unsaved.load(Relaxed));
-        let Some(reason) = status.error.as_ref().filter(|_| stops && self.interval().is_some()) else { return Ok(()) };
-        Err(format!("MISCONF stop-writes-on-bgsave-error refuses writes until a snapshot is saved: {reason}"))
     }
 
     #[inline]

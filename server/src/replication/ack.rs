@@ -384,18 +384,20 @@ impl Replication {
     }
 
     /// Waits until the disks of [`Self::needed_replicas`] have the records. While `appendonly` is being
-    /// switched on, replicas without a log are left out. Otherwise as [`Self::acknowledged`].
-    pub async fn synced(&self, recorded: &Recorded) -> bool {
+    /// switched on, replicas without a log are left out. With `replaces_owner`, it waits for one more disk,
+    /// and leaves none out. Otherwise as [`Self::acknowledged`].
+    pub async fn synced(&self, recorded: &Recorded, replaces_owner: bool) -> bool {
         let mut marks = recorded.marks.clone();
         marks.sort_unstable_by_key(|mark| mark.slot);
-        let of_slots = || marks.chunk_by(|one, next| one.slot == next.slot).map(|of_slot| self.is_synced(of_slot));
+        let of_slots =
+            || marks.chunk_by(|one, next| one.slot == next.slot).map(|of_slot| self.is_synced(of_slot, replaces_owner));
         // Each slot is checked, so that all requests for syncs leave at once.
         let is_done = || of_slots().try_fold(true, |are_synced, is_synced| Some(is_synced? && are_synced));
         self.await_syncs(|| is_done().map_or(Some(false), |is_done| is_done.then_some(true))).await
     }
 
     /// As [`Self::count_in_slot`], but tells whether enough disks have the records.
-    fn is_synced(&self, marks: &[Mark]) -> Option<bool> {
+    fn is_synced(&self, marks: &[Mark], replaces_owner: bool) -> Option<bool> {
         let log = self.log(marks.first()?.slot).lock();
         if marks.iter().any(|mark| log.tenure() != Some(mark.tenure)) {
             return None;
@@ -405,7 +407,11 @@ impl Replication {
         let with_log = || in_sync().filter(|replica| self.may_have_log(&replica.peer));
         let synced = with_log().filter(|it| self.has_synced(it, ticket(it.peer.number).unwrap_or_default())).count();
         let is_every_log = synced == with_log().count() && synced < in_sync().count();
-        Some(synced >= self.needed_replicas() || is_every_log)
+        Some(if replaces_owner {
+            synced > self.needed_replicas()
+        } else {
+            synced >= self.needed_replicas() || is_every_log
+        })
     }
 
     /// The slots of which the peer has a complete replica. The latest records may still be under

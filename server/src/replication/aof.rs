@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `buffer` | the records that wait for the disk, and how far the disk is |
 //! | `writer` | the task that writes and syncs them |
+//! | `health` | whether the disk takes the log, and what that means for writes |
 //! | `slots` | which records a slot adds, as owner and as replica |
 //! | `acks` | the syncs of replicas |
 //! | [`replay`] | applies the log to the slots of a snapshot |
@@ -23,6 +24,7 @@
 
 mod acks;
 mod buffer;
+mod health;
 pub mod replay;
 mod slots;
 mod writer;
@@ -47,6 +49,7 @@ use super::frames::whole_records;
 pub(super) use acks::{DiskAcks, PeerDisk};
 use buffer::Buffer;
 pub use buffer::{LogStatus, LogTicket, Rotation};
+pub use health::LogHealth;
 
 /// A node's log. It also exists while `appendonly` is off, because an earlier run may have left files.
 pub struct AppendOnlyLog {
@@ -66,7 +69,7 @@ pub struct AppendOnlyLog {
     needs_snapshot: Notify,
     /// Copies of facts in `buffer`, which each write needs.
     is_behind: AtomicBool,
-    is_failing: AtomicBool,
+    may_hold_writes: AtomicBool,
 }
 
 /// The settings that `CONFIG SET` may change.
@@ -103,7 +106,7 @@ impl AppendOnlyLog {
     /// A log without a snapshot, which takes no records yet.
     pub fn new(directory: PathBuf, is_on: bool, settings: Arc<LogSettings>, kind_of: KindOfKey) -> AppendOnlyLog {
         let (buffer, files) = (Buffer::new().into(), SegmentWriter::new(&directory, None).into());
-        let (has_work, has_gathered, has_changed, needs_snapshot, is_behind, is_failing) = Default::default();
+        let (has_work, has_gathered, has_changed, needs_snapshot, is_behind, may_hold_writes) = Default::default();
         AppendOnlyLog {
             is_on,
             directory,
@@ -116,7 +119,7 @@ impl AppendOnlyLog {
             has_changed,
             needs_snapshot,
             is_behind,
-            is_failing,
+            may_hold_writes,
         }
     }
 
@@ -219,9 +222,8 @@ impl AppendOnlyLog {
     }
 
     /// True while the disk refuses the log.
-    #[inline]
     pub fn is_failing(&self) -> bool {
-        self.is_failing.load(Relaxed)
+        self.buffer.lock().error.is_some()
     }
 
     /// Stands for all changes so far of this node's own slots.
@@ -271,7 +273,7 @@ impl AppendOnlyLog {
         let mut buffer = self.buffer.lock();
         let result = change(&mut buffer);
         self.is_behind.store(buffer.is_behind(), Relaxed);
-        self.is_failing.store(buffer.error.is_some(), Relaxed);
+        self.may_hold_writes.store(buffer.review_health(), Relaxed);
         let is_rewrite_due = self.is_rewrite_due(&buffer);
         drop(buffer);
         self.has_changed.notify_waiters();

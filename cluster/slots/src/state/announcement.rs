@@ -5,7 +5,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::{Incarnation, StateChange};
+use super::{DiskFault, Incarnation, StateChange};
 use crate::slots::NodeNumber;
 
 /// The text of a setting that is not set.
@@ -75,6 +75,8 @@ settings! {
     Groups = "groups", groups_hash: String as Plain;
     /// For each group of the member: the keys that it loads.
     Keys = "keys", key_patterns: Vec<String> as Lines;
+    /// Only announced once the member has had a [bad disk](super::bad_disks).
+    DiskFault = "disk-fault", disk_fault: Option<DiskFault> as KindAndReason;
 }
 
 impl Setting {
@@ -154,6 +156,23 @@ impl Format<Vec<String>> for Lines {
 
     fn read(text: &str) -> Option<Vec<String>> {
         Some(text.lines().map(str::to_owned).collect())
+    }
+}
+
+/// `raft:` or `data:`, and the reason. [`UNSET`] for a disk that works.
+struct KindAndReason;
+
+impl Format<Option<DiskFault>> for KindAndReason {
+    fn write(fault: &Option<DiskFault>) -> String {
+        let text = |fault: &DiskFault| format!("{}:{}", if fault.stops_raft { "raft" } else { "data" }, fault.reason);
+        fault.as_ref().map_or(UNSET.to_owned(), text)
+    }
+
+    fn read(text: &str) -> Option<Option<DiskFault>> {
+        Some(
+            text.split_once(':')
+                .map(|(kind, reason)| DiskFault { reason: reason.to_owned(), stops_raft: kind == "raft" }),
+        )
     }
 }
 

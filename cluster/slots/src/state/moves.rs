@@ -23,13 +23,14 @@ impl ClusterState {
     pub fn is_settled(&self) -> bool {
         let owned = LazyCell::new(|| self.owned());
         let count = |number| owned.get(&number).copied().unwrap_or_default();
+        let avoided = self.avoided_disks();
         self.slots().all(|(number, slot)| {
             let wanted = self.target.holders(number);
             let is_wanted = |holder: NodeNumber| wanted.contains(&holder);
             slot.owner.is_some()
                 && slot.syncing.is_empty()
                 && slot.holders().all(is_wanted)
-                && self.next_owner(number, slot, count).is_none()
+                && self.next_owner(number, slot, &avoided, count).is_none()
         })
     }
 
@@ -37,10 +38,11 @@ impl ClusterState {
     pub fn handovers(&self, from: NodeNumber) -> Vec<(NodeNumber, SlotSet)> {
         // Only an owner that gives up its slots needs the counts.
         let owned = LazyCell::new(|| self.owned());
+        let avoided = self.avoided_disks();
         let mut handovers = BTreeMap::<_, SlotSet>::new();
         for (number, slot) in self.slots().filter(|(_, slot)| slot.owner == Some(from)) {
             let count = |number| owned.get(&number).unwrap_or(&0) + handovers.get(&number).map_or(0, SlotSet::len);
-            if let Some(to) = self.next_owner(number, slot, count) {
+            if let Some(to) = self.next_owner(number, slot, &avoided, count) {
                 handovers.entry(to).or_default().insert(number);
             }
         }
@@ -68,13 +70,27 @@ impl ClusterState {
     }
 
     /// The replica to which the owner should hand the slot over now. `count` returns the number of
-    /// slots that a member owns.
-    fn next_owner(&self, number: u16, slot: &Slot, count: impl Fn(NodeNumber) -> usize) -> Option<NodeNumber> {
+    /// slots that a member owns. The `avoided` members have [bad disks](super::bad_disks).
+    fn next_owner(
+        &self,
+        number: u16,
+        slot: &Slot,
+        avoided: &[NodeNumber],
+        count: impl Fn(NodeNumber) -> usize,
+    ) -> Option<NodeNumber> {
         let owner = slot.owner?;
         let is_ready = |number: &NodeNumber| slot.replicas.contains(number) && self.is_up(*number);
         let wanted = self.target.holders(number);
-        if let Some(first) = wanted.first().filter(|first| **first != owner && is_ready(first)) {
-            return Some(*first);
+        // The next node of the target takes the place of a planned owner with a bad disk.
+        let is_good = |number: &NodeNumber| !avoided.contains(number);
+        let substitute = || wanted.iter().find(|number| is_good(number) && self.is_up(**number));
+        let planned = wanted.first().filter(|first| is_good(first)).or_else(substitute);
+        if let Some(planned) = planned.filter(|planned| **planned != owner && is_ready(planned)) {
+            return Some(*planned);
+        }
+        if self.is_up(owner) && !is_good(&owner) {
+            let takers = slot.replicas.iter().copied().filter(|number| is_ready(number) && is_good(number));
+            return takers.min_by_key(|number| (!wanted.contains(number), *number));
         }
         // Here, the planned owner has the slot already, or is not ready for it. If the present
         // owner is up, it keeps the slot in two cases: the target (the planned placement) names
@@ -85,10 +101,14 @@ impl ClusterState {
             return None;
         }
         // Here, the owner is `Up`, `Leaving` or `Draining`. Only an owner that is leaving or
-        // draining hands a slot to a replica that the target does not name.
-        let is_fit = |number: &NodeNumber| is_ready(number) && (wanted.contains(number) || !self.is_up(owner));
+        // draining hands a slot to a replica that the target does not name, or that has a bad disk.
+        let is_fit = |number: &NodeNumber| {
+            is_ready(number) && (wanted.contains(number) && is_good(number) || !self.is_up(owner))
+        };
         let takers = slot.replicas.iter().copied().filter(is_fit);
-        takers.min_by_key(|number| (!wanted.contains(number), count(*number), *number))
+        // Slots that must go to a bad disk all go to the same one, which the placement `together` needs.
+        let load = |number: &NodeNumber| if is_good(number) { count(*number) } else { 0 };
+        takers.min_by_key(|number| (!is_good(number), !wanted.contains(number), load(number), *number))
     }
 
     /// The number of slots that each member owns.

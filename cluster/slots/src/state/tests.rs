@@ -1,6 +1,7 @@
 use super::*;
 use crate::slot::SLOT_COUNT;
 
+mod bad_disks;
 mod growth;
 mod histories;
 mod kept_copies;

@@ -261,16 +261,71 @@ fn a_disk_that_hangs_holds_up_writes_but_no_reads() {
         let (mut writer, mut reader) = (node.connect(), node.connect());
         run(&mut writer, "SET key old; WAITAOF 1 0 0");
         disk.slow_down(&data.path().join("appendonly.log"), 10 * TIMEOUT);
-        if fsync == "everysec" {
-            run(&mut writer, "SET key unsynced");
-            await_persistence(&node, "aof_delayed_fsync", 1);
-            assert!(eventually(TIMEOUT, || node.output().contains("the disk is too slow")));
-        }
         writer.send(&encode(&["SET", "key", "new"])).unwrap();
         reader.await_reply("GET key", &Reply::bulk("new"));
-        assert!(Reply::parse(&writer.read_raw().unwrap()).is_error("UNSURE"), "{fsync}");
+        let reply = Reply::parse(&writer.read_raw().unwrap());
+        if fsync == "everysec" {
+            assert_eq!(reply, Reply::ok());
+            await_persistence(&node, "aof_delayed_fsync", 1);
+            assert!(eventually(TIMEOUT, || node.output().contains("the disk is too slow")));
+        } else {
+            assert!(reply.is_error("UNSURE"), "{reply}");
+        }
+        assert!(writer.command("SET key refused").is_error("MISCONF"), "{fsync}");
+        assert_eq!(reader.command("GET key"), Reply::bulk("new"));
         assert_eq!(reader.command("WAITAOF 1 0 10"), counts(0, 0));
     }
+}
+
+/// Commands that remove a job, or would lose one. None of them adds data.
+const TAKING: [&str; 10] = [
+    "BRPOP jobs 1",
+    "BLMPOP 1 1 jobs LEFT",
+    "RPOP jobs",
+    "BZPOPMIN ranked 1",
+    "XREADGROUP GROUP workers me BLOCK 1000 STREAMS stream >",
+    "GETDEL job",
+    "DEL job",
+    "EVAL return(redis.call('rpop',KEYS[1])) 1 jobs",
+    "FLUSHALL",
+    "SWAPDB 0 1",
+];
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
+fn a_command_that_gets_an_error_for_a_bad_disk_has_changed_nothing() {
+    let refuses_with = |fault: fn(&FaultyDisk, &Path)| {
+        let (data, disk) = (TempDir::new().unwrap(), FaultyDisk::build());
+        let node = start_on(&disk, data.path(), "--appendonly yes --on-unsure error");
+        let mut client = node.connect();
+        run(&mut client, "RPUSH jobs a b c d; ZADD ranked 1 a; XADD stream 1-1 a b; XGROUP CREATE stream workers 0");
+        run(&mut client, "SET job 1; WAITAOF 1 0 0");
+        fault(&disk, &data.path().join(""));
+        // The disk shows its fault only after this write, so the job is delivered.
+        assert_eq!(client.command("BRPOP jobs 1").to_string(), r#"["jobs", "d"]"#);
+        let has_noticed = || {
+            client.info("persistence", "aof_last_write_status").as_deref() == Some("err")
+                || client.figure("persistence", "aof_delayed_fsync") > 0
+        };
+        assert!(eventually(TIMEOUT, has_noticed));
+        let before = contents(&mut client);
+        for command in TAKING {
+            let reply = client.command(command);
+            assert!(reply.is_error("MISCONF"), "{command}: {reply}");
+        }
+        assert_eq!(client.command("MULTI"), Reply::ok());
+        assert_eq!(client.command("RPOP jobs").words(), "QUEUED");
+        assert!(client.command("EXEC").is_error("MISCONF"));
+        assert_eq!(client.command("EVAL return(redis.call('llen',KEYS[1])) 1 jobs"), Reply::Integer(3));
+        assert_eq!(contents(&mut client), before);
+        disk.repair();
+        client.await_reply("RPOP jobs", &Reply::bulk("c"));
+    };
+    std::thread::scope(|scope| {
+        for fault in [FaultyDisk::fill, FaultyDisk::damage, FaultyDisk::hang] {
+            scope.spawn(move || refuses_with(fault));
+        }
+    });
 }
 
 #[test]
@@ -298,6 +353,21 @@ fn the_log_can_be_switched_on_and_off_without_a_loss() {
         shut_down(node, &["SHUTDOWN"]);
         assert_eq!(segments(data.path()).is_empty(), !args.contains("appendonly"), "{args}");
     }
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
+fn a_full_disk_stops_no_invalidation() {
+    let database = Database::start("CREATE TABLE items AS SELECT generate_series(1, 2) AS id, 'row' AS name");
+    let (data, disk) = (TempDir::new().unwrap(), FaultyDisk::build());
+    let node = start_on(&disk, data.path(), &format!("--appendonly yes --origin {}", database.url()));
+    let group = "[[group]]\nname = 'item'\nkey = 'item:{id}'\nas = 'string'\nttl = '1h'\n";
+    assert!(node.apply_groups(&format!("{group}load = 'SELECT name FROM items WHERE id = $1'")));
+    let mut client = node.connect();
+    run(&mut client, "MGET item:1 item:2; SET own 1; WAITAOF 1 0 0");
+    disk.fill(&data.path().join(""));
+    assert!(eventually(TIMEOUT, || client.command("INCR own").is_error("MISCONF")));
+    assert_eq!(run(&mut client, "DEL item:1; FOREBAY.INVALIDATE item:2"), [Reply::Integer(1), Reply::Integer(1)]);
 }
 
 #[test]

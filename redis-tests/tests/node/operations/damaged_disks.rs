@@ -133,23 +133,59 @@ fn the_record_behind_a_large_damaged_value_is_found() {
     }
 }
 
-/// A running node cannot take part in Raft without its log, so it ends. Only a full disk lets it wait.
+/// The node keeps running, because its memory may have the only copy of keys.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
 fn a_change_that_the_raft_log_cannot_store_is_not_acknowledged() {
     let database = Database::start("SELECT 1");
     let (data, disk) = (TempDir::new().expect("a directory"), FaultyDisk::build());
     let options = DiskNodeOptions { env: disk.environment(), ..options(&database, "public") };
-    let mut node = DiskNode::start(data.path(), &options);
+    let node = DiskNode::start(data.path(), &options);
     assert_eq!(with_groups(&node).command("SET item:1 kept"), Reply::ok());
     disk.damage(&data.path().join(LOG));
-    assert!(!node.apply_groups(&GROUPS.replace("item:", "other:")));
-    assert!(eventually(TIMEOUT, || node.has_ended()), "the node runs without its log");
-    assert!(node.output().contains("raft.redb: I/O error: Input/output error"));
-    disk.repair();
+    thread::scope(|scope| {
+        let applying = scope.spawn(|| node.apply_groups(&format!("{GROUPS}ttl = '1h'")));
+        await_disk_status(&node, "err");
+        assert!(!applying.is_finished() || !applying.join().expect("the command ends"));
+        assert!(node.output().contains("raft.redb: Input/output error"));
+        assert_eq!(node.connect().command("GET item:1"), Reply::bulk("kept"));
+        disk.repair();
+    });
+    assert!(eventually(TIMEOUT, || node.output().contains("the Raft log is written again")));
+    drop(node);
     let node = DiskNode::start(data.path(), &options);
     node.connect().await_reply("GET item:1", &Reply::bulk("kept"));
     assert_eq!(node.connect().figure("forebay", "damaged_files"), 0);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
+fn a_journal_that_hangs_or_fails_refuses_writes_and_reports_its_disk_until_it_works() {
+    let database = Database::start("SELECT 1");
+    let (data, disk) = (TempDir::new().expect("a directory"), FaultyDisk::build());
+    let mut options = DiskNodeOptions { env: disk.environment(), ..options(&database, "public") };
+    options.args.extend(["--on-unsure", "error"].map(str::to_owned));
+    let node = DiskNode::start(data.path(), &options);
+    let mut client = with_groups(&node);
+    assert_eq!(["SET item:1 old", "SET item:2 old"].map(|it| client.command(it)), [Reply::ok(), Reply::ok()]);
+    disk.hang(&data.path().join(JOURNAL));
+    assert!(client.command("SET item:1 unknown").is_error("UNSURE"));
+    assert!(client.command("SET item:2 refused").is_error("ORIGINBEHIND"));
+    await_disk_status(&node, "err");
+    disk.repair();
+    client.await_reply("GET item:1", &Reply::bulk("unknown"));
+    disk.fill(&data.path().join(JOURNAL));
+    assert!(client.command("SET item:2 refused").is_error("ORIGINBEHIND"));
+    assert!(eventually(TIMEOUT, || client.info("persistence", "disk_fault").is_some_and(|it| it.contains("No space"))));
+    // No further write shows that the disk has room again.
+    disk.repair();
+    await_disk_status(&node, "ok");
+    assert_eq!(client.command("GET item:2"), Reply::bulk("old"));
+}
+
+fn await_disk_status(node: &DiskNode, status: &str) {
+    let mut client = node.connect();
+    assert!(eventually(TIMEOUT, || client.info("persistence", "disk_status").as_deref() == Some(status)));
 }
 
 /// Whether the node starts, and words of its output.

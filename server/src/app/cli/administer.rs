@@ -139,11 +139,17 @@ fn print_summary(status: &Status, out: &mut impl Write) -> io::Result<()> {
     if state.placement() == Placement::Together {
         writeln!(out, "placement together: one node owns all slots")?;
     }
+    let bad_disks = Vec::from_iter(state.members().filter_map(|it| Some((it.number, state.disk_fault(it)?))));
     match (orphaned, syncing) {
+        (0, 0) if !bad_disks.is_empty() => writeln!(out, "all slots have an owner")?,
         (0, 0) => writeln!(out, "all slots are in place")?,
         (orphaned, syncing) => {
             writeln!(out, "{syncing} replicas of slots are being filled, {orphaned} slots have no owner")?;
         }
+    }
+    for (number, fault) in bad_disks {
+        let (reason, (owned, _)) = (fault.reason.escape_debug(), held(state, number));
+        writeln!(out, "warning: node {number} has a bad disk, and owns {owned} slots: {reason}")?;
     }
     if state.is_a_pair() {
         writeln!(out, "warning: {PAIR}")?;

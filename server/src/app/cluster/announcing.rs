@@ -71,6 +71,8 @@ fn own_settings(node: &Node, here: &LocalMember, state: &ClusterState) -> Announ
         tables: Some(here.settings.tables.as_deref().unwrap_or(UNSET).to_owned()),
         groups_hash: Some(node.cache.groups.file.hash.clone()),
         key_patterns: Some(origin.map(|origin| foreign::describe(&origin.groups())).unwrap_or_default()),
+        // Another task announces it, also while this node has no lease.
+        disk_fault: None,
     }
 }
 

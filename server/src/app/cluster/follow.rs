@@ -67,6 +67,9 @@ pub async fn follow(node: Node, membership: Arc<Membership>, replication: Arc<Re
             let needed = usize::from(member.min_acks.in_cluster(&state)).min(state.wanted_copies());
             replication.needed_replicas.store(needed.saturating_sub(1), Relaxed);
         }
+        if let Some(log) = replication.aof() {
+            log.note_bad_disks(!state.bad_disks().is_empty());
+        }
         match number {
             Some(number) => {
                 let old = before.as_ref().filter(|(known, _)| *known == number).map(|(_, state)| &**state);

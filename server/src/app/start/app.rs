@@ -206,6 +206,9 @@ impl App {
         }
         follow_as_frontend(&node, &mut tasks);
         snapshot::schedule::start(&node.snapshots, &mut tasks);
+        if node.snapshots.path.is_some() {
+            tasks.keep("disk-faults", &node, crate::app::cluster::disk_faults::watch);
+        }
         let _feed_thread = node.cache.origin.is_some().then(|| start_origin_tasks(&engine, &mut tasks)).transpose()?;
         let (mut accepting, closing) = (JoinSet::new(), CancellationToken::new());
         let direct = listeners.direct.map(|listener| (listener, EntryPort::Direct));

@@ -211,7 +211,9 @@ impl<'h, 's> ScriptHost<'h, 's> {
         if flags.contains(Flags::DENYOOM) && !self.has_written {
             self.node.snapshots.check_last_save().map_err(Stop)?;
         }
-        if flags.contains(Flags::WRITE) && !std::mem::replace(&mut self.has_written, true) {
+        if flags.contains(Flags::WRITE) && !self.has_written {
+            self.node.snapshots.check_log(self.declared).map_err(Stop)?;
+            self.has_written = true;
             self.overtime.begin_writing()?;
         }
         self.check_memory()

@@ -42,6 +42,6 @@ fn effect_of_difference(setting: Setting, state: &ClusterState) -> Option<&'stat
         Setting::Origin => "requests for some rows fail",
         Setting::Tables => "requests for some rows can fail",
         Setting::Groups if state.groups().is_none() => "all nodes use the file that has changed last",
-        Setting::Groups | Setting::SeenLosses | Setting::Keys => return None,
+        Setting::Groups | Setting::SeenLosses | Setting::Keys | Setting::DiskFault => return None,
     })
 }

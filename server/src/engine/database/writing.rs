@@ -166,7 +166,13 @@ impl Engine {
                             settle(&writes, *change, turn).await
                         }
                     });
-                    let settled = written.await;
+                    let settled = tokio::select! {
+                        biased;
+                        settled = written => settled,
+                        () = self.node.writes.behind.journal_hangs(), if is_behind => {
+                            return Err(CommandError::text(unsure::JOURNAL_HANGS));
+                        }
+                    };
                     let settled = settled.ok_or(CommandError::text(UNSURE))??;
                     if command.spec.for_origin().removes_row {
                         reply.rewind(mark);

@@ -65,8 +65,13 @@ impl Engine {
         {
             return Ok(Some(Step::Wait(Wait::SaveStep)));
         }
-        if flags.contains(Flags::OTHER_KEYS) {
-            return self.place_other_keys(session, request, keyspace, reply);
+        if flags.contains(Flags::OTHER_KEYS)
+            && let Some(step) = self.place_other_keys(session, request, keyspace, reply)?
+        {
+            return Ok(Some(step));
+        }
+        if flags.contains(Flags::WRITE) && self.node.snapshots.may_hold_writes() {
+            return self.check_disk(request);
         }
         Ok(None)
     }

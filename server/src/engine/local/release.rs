@@ -55,15 +55,27 @@ impl Engine {
     }
 
     /// Waits until this node's disk has the session's writes. With `appendfsync always`, also waits for the
-    /// disks of the replicas that `--min-acks` demands. False if that takes too long.
+    /// disks of the replicas that `--min-acks` demands. False if that takes too long. The wait for a bad disk
+    /// [can end early](crate::replication::aof::LogHealth).
     async fn synced(&self, conditions: &Unacknowledged) -> bool {
         let member = self.node.member().filter(|_| self.node.guards.has(Guard::Syncs));
         let Some((member, aof)) = member.and_then(|it| Some((it, it.replication.aof()?))) else { return true };
-        let needs_replicas = aof.settings.fsync.load() == Fsync::Always && member.replication.needed_replicas() > 0;
-        let at_replicas = async { !needs_replicas || member.replication.synced(&conditions.recorded).await };
-        let both = futures_util::future::join(aof.durable(aof.ticket()), at_replicas);
+        let (replication, recorded) = (&member.replication, &conditions.recorded);
+        let is_always = aof.settings.fsync.load() == Fsync::Always;
+        let needs_replicas = is_always && replication.needed_replicas() > 0;
+        let at_replicas = async { !needs_replicas || replication.synced(recorded, false).await };
+        let without_own_disk = async {
+            aof.troubled().await;
+            replication.synced(recorded, true).await
+        };
         let limit = ACK_TIMEOUT.max(2 * member.settings.node_timeout);
-        tokio::time::timeout(limit, both).await.is_ok_and(|((), at_replicas)| at_replicas)
+        tokio::select! {
+            biased;
+            ((), at_replicas) = futures_util::future::join(aof.durable(aof.ticket()), at_replicas) => at_replicas,
+            () = aof.turned_bad(), if !is_always => true,
+            true = without_own_disk, if needs_replicas && !recorded.is_empty() => true,
+            () = tokio::time::sleep(limit) => false,
+        }
     }
 
     /// As [`Self::release`], but `None` if that would wait. So a hit needs no future.

@@ -150,6 +150,10 @@ impl Engine {
     ) -> Result<Flow, CommandError> {
         let now = session.now;
         let Request { command, args, .. } = *request;
+        if self.node.snapshots.may_hold_writes() && command.spec.replaces_databases() && !self.node.roles.serves_none()
+        {
+            self.node.snapshots.check_log(&[])?;
+        }
         if command.spec.everywhere.is_some() {
             // A command about all keys can take seconds. The round's changes so far must not wait.
             inline::flush();

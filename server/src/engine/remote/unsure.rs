@@ -23,12 +23,17 @@ pub const TOO_FEW_REPLICAS: &str = "UNSURE too few replicas have confirmed the d
 pub const NOT_SYNCED: &str =
     "UNSURE the append-only log was not synced in time: the command was carried out, but a crash may undo it";
 
+/// The write goes on without its client.
+pub const JOURNAL_HANGS: &str =
+    "UNSURE the disk of the write-behind journal hangs: the write may be carried out when it works again";
+
 /// The command has run, but the reply must not be sent.
 pub const NO_LEASE: &str = "UNSURE this node has lost contact with its cluster: a write may be lost, and a value that was read may be outdated";
 
 /// The error of a write that has run in part. `instead` replaces an error that says that nothing
 /// has run, and invites a retry.
 pub(in crate::engine) fn after_a_part(error: CommandError, instead: &'static str) -> CommandError {
-    let invites_retry = matches!(CommandError::code(&error.line()), "CLUSTERDOWN" | "BUSY");
+    let invites_retry =
+        matches!(CommandError::code(&error.line()), "CLUSTERDOWN" | "BUSY" | "MISCONF" | "NOREPLICAS" | "ORIGINBEHIND");
     if invites_retry { CommandError::text(instead) } else { error }
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
-use forebay_cluster::SLOT_COUNT;
+use forebay_cluster::state::DiskFault;
+use forebay_cluster::{MemberStatus, SLOT_COUNT};
 
 use super::serve::Connection;
 use super::{api, console};
@@ -30,6 +31,9 @@ pub(super) async fn health(State(engine): State<Arc<Engine>>) -> (StatusCode, &'
 /// it has no cluster. 503 otherwise, while the node drains, and while no request can be served. A
 /// frontend is ready while it receives the cluster's states from a node, and some slot has an owner.
 ///
+/// A node with a bad disk gives the reason. It answers 503 only if another node can take its clients,
+/// because it still serves reads.
+///
 /// With `?full` the response also describes the database, the groups that fail and the change
 /// feeds. The status stays the same, so that a load balancer does not remove all nodes when the
 /// database is down.
@@ -43,7 +47,7 @@ pub(super) async fn ready(
         (StatusCode::OK, _) if serves_nothing(node) => {
             (StatusCode::SERVICE_UNAVAILABLE, "all slots wait for their data\n".to_owned())
         }
-        readiness => readiness,
+        readiness => with_disk_fault(node, readiness),
     };
     if is_full(query.as_deref()) {
         api::refusal_of_text(&engine, &connection)
@@ -57,7 +61,7 @@ pub(super) async fn ready(
 /// the next node may be restarted. Later moves of slots do not change the status.
 pub(super) async fn settled(State(engine): State<Arc<Engine>>) -> (StatusCode, String) {
     let node = engine.node();
-    match (readiness(node), node.member()) {
+    match (with_disk_fault(node, readiness(node)), node.member()) {
         ((StatusCode::OK, _), Some(member)) if !member.health.has_settled() => {
             (StatusCode::SERVICE_UNAVAILABLE, "slots are still moving, or their replicas are being filled\n".to_owned())
         }
@@ -89,6 +93,22 @@ fn readiness(node: &Node) -> (StatusCode, String) {
         (false, false) => (StatusCode::SERVICE_UNAVAILABLE, not_ready(node)),
         (true, _) => (StatusCode::SERVICE_UNAVAILABLE, "draining\n".to_owned()),
     }
+}
+
+fn with_disk_fault(node: &Node, (status, text): (StatusCode, String)) -> (StatusCode, String) {
+    let Some(DiskFault { reason, .. }) = node.snapshots.disk_fault.borrow().clone() else { return (status, text) };
+    if status == StatusCode::OK && has_healthy_peer(node) {
+        return (StatusCode::SERVICE_UNAVAILABLE, format!("bad disk: {reason}\n"));
+    }
+    (status, format!("{}, with a bad disk: {reason}\n", text.trim_end()))
+}
+
+/// True if the cluster knows of this node's bad disk, and has a member with a good one. While most disks hang,
+/// the cluster learns of none.
+fn has_healthy_peer(node: &Node) -> bool {
+    let Some(state) = node.member().map(LocalMember::state) else { return false };
+    state.member_by_id(&node.identity.node_id).is_some_and(|own| state.disk_fault(own).is_some())
+        && state.members().any(|member| member.status == MemberStatus::Up && state.disk_fault(member).is_none())
 }
 
 /// True if all slots are lost, and there are no rows to answer meanwhile. A wait for a missing node's

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
+use forebay_cluster::files::HANGS_AFTER;
 use forebay_cluster::state::{MemberStatus, SnapshotMark, StateChange};
 use forebay_tasks::Tasks;
 use tracing::{debug, error, info};
@@ -58,12 +59,30 @@ async fn keep_compacting((snapshots, log): (Arc<Snapshots>, Arc<AppendOnlyLog>))
             continue;
         }
         let saves = snapshots.status().saves;
-        if let Err(reason) = snapshots.save().await {
+        let saved = tokio::select! {
+            saved = snapshots.save() => saved,
+            never = report_hanging_save(&snapshots, &log) => match never {},
+        };
+        if let Err(reason) = saved {
             log.note_failed_snapshot(&reason);
         }
         // A disk that takes a snapshot may still refuse the log.
         if snapshots.status().saves == saves || log.is_failing() {
             tokio::time::sleep(REWRITE_PAUSE).await;
+        }
+    }
+}
+
+/// Behind a gap, the log waits for the save and writes nothing itself. So only the save notices a disk that hangs.
+async fn report_hanging_save(snapshots: &Snapshots, log: &AppendOnlyLog) -> ! {
+    let (mut step, mut waited) = (None, Duration::ZERO);
+    loop {
+        tokio::time::sleep(ATTEMPT_PAUSE).await;
+        let present = snapshots.is_saving().then(|| snapshots.step_began.load(Relaxed));
+        waited = if present.is_some() && present == step { waited + ATTEMPT_PAUSE } else { Duration::ZERO };
+        step = present;
+        if waited >= HANGS_AFTER {
+            log.note_failed_snapshot("the disk hangs");
         }
     }
 }

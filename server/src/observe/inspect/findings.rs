@@ -1,6 +1,7 @@
 //! The present problems of a cluster, each with the action that solves it.
 
 mod costs;
+mod disks;
 mod membership;
 
 use std::time::Duration;
@@ -61,6 +62,7 @@ pub(super) fn of_cluster(node: &Node, silent: &[SilentMember]) -> Vec<Finding> {
         findings.silence(member);
     }
     findings.slots(node);
+    findings.bad_disks(node);
     findings.0
 }
 
@@ -72,6 +74,7 @@ pub(super) fn of_node(node: &Node) -> Vec<Finding> {
         findings.feeds(node, origin);
         findings.groups(node, origin);
     }
+    findings.own_disk(node);
     findings.writes(node);
     findings.events(node);
     findings.membership(node);

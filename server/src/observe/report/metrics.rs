@@ -356,10 +356,12 @@ fn disk(node: &Node, families: &mut Families) {
     families.gauge("forebay_disk_free_bytes", help, space.map_or(0, |space| space.free) as f64);
     let help = "The size of that disk. 0 without a data directory.";
     families.gauge("forebay_disk_size_bytes", help, space.map_or(0, |space| space.size) as f64);
+    let help = "1 while that disk is full, fails or hangs, so that this node cannot store writes.";
+    families.gauge("forebay_disk_failing", help, f64::from(node.snapshots.disk_fault.borrow().is_some()));
     let log = node.snapshots.active_log().map(|log| log.status());
     let help = "The size of the append-only log, without its snapshot.";
     families.gauge("forebay_aof_bytes", help, log.as_ref().map_or(0, |log| log.size) as f64);
-    let help = "1 while the append-only log cannot be written, so that writes are refused.";
+    let help = "1 while the append-only log cannot be written or hangs, so that writes are refused.";
     families.gauge("forebay_aof_failing", help, f64::from(log.as_ref().is_some_and(|log| log.error.is_some())));
     let help = "Syncs of the append-only log that were so slow that writes had to wait.";
     families.counter("forebay_aof_delayed_syncs_total", help, log.map_or(0, |log| log.late_syncs));

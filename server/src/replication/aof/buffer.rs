@@ -8,6 +8,7 @@ use bytes::Bytes;
 use forebay_cluster::state::SlotSet;
 use forebay_journal::segments;
 
+use super::health::Trouble;
 use crate::base::budget;
 
 /// The bounds of the buffer's budget, in bytes.
@@ -52,6 +53,7 @@ pub(super) struct Buffer {
     /// The slots that were appended as a whole, also before this process began.
     pub(super) appended_slots: SlotSet,
     pub(super) error: Option<String>,
+    pub(super) trouble: Trouble,
     base_size: u64,
     size: u64,
 }
@@ -96,6 +98,7 @@ pub struct LogStatus {
     pub queued: usize,
     pub is_behind: bool,
     pub late_syncs: u64,
+    /// The reason why the disk is full, fails or hangs.
     pub error: Option<String>,
 }
 
@@ -268,7 +271,14 @@ impl Buffer {
 
     pub(super) fn status(&self) -> LogStatus {
         let Buffer { size, base_size, queued, late_syncs, .. } = *self;
-        LogStatus { size, base_size, queued, late_syncs, is_behind: self.is_behind(), error: self.error.clone() }
+        LogStatus {
+            size,
+            base_size,
+            queued,
+            late_syncs,
+            is_behind: self.is_behind(),
+            error: self.problem().map(str::to_owned),
+        }
     }
 
     fn has_gap(&self) -> bool {

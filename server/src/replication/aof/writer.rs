@@ -7,10 +7,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use forebay_cluster::files::HANGS_AFTER;
 use forebay_journal::segments::SegmentWriter;
 use tracing::{error, warn};
 
 use super::buffer::{Frame, NextWrite, WRITE_BYTES};
+use super::health::Progress;
 use super::{AppendOnlyLog, Fsync};
 
 /// The least time between two writes of a few records. A crash of the process loses so much.
@@ -23,6 +25,10 @@ const SYNC_AGE: Duration = Duration::from_secs(1);
 /// the promise of two seconds.
 const LATE_AGE: Duration = Duration::from_millis(1800);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// While a write or sync takes longer than this, new writes wait before they run. That begins before
+/// [`LATE_AGE`], so with `everysec` no reply waits for a disk that suddenly hangs.
+const STALLED_AFTER: Duration = Duration::from_millis(600);
 
 /// A sync waits for further requests for one part in this many of the last sync's duration, but no
 /// longer than [`LONGEST_GATHERING`].
@@ -40,7 +46,11 @@ impl AppendOnlyLog {
             // The write may also take appends that come after this line.
             let (oldest, log) = (self.buffer.lock().unsynced_since.or(Some(Instant::now())), Arc::clone(&self));
             let mut writing = pin!(forebay_platform::spawn_blocking(move || log.write_while_awaited(syncs)));
+            // The sum of the checks leaves out a pause of the whole process, which the disk has not caused.
+            let mut waited = Duration::ZERO;
             while tokio::time::timeout(CHECK_INTERVAL, &mut writing).await.is_err() {
+                waited += CHECK_INTERVAL;
+                self.note_progress(waited);
                 if self.check_age(oldest) && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
                     warned_at = Some(Instant::now());
                     warn!(
@@ -50,6 +60,21 @@ impl AppendOnlyLog {
             }
             written_at = Instant::now();
             self.check_age(None);
+            self.note_progress(Duration::ZERO);
+        }
+    }
+
+    /// Notes for how long the writer has waited for its present write.
+    fn note_progress(&self, waited: Duration) {
+        let progress = if waited >= HANGS_AFTER {
+            Progress::Hangs
+        } else if waited >= STALLED_AFTER && self.settings.fsync.load() != Fsync::No {
+            Progress::Stalled
+        } else {
+            Progress::Usual
+        };
+        if self.buffer.lock().trouble.progress != progress {
+            self.update(|buffer| buffer.trouble.progress = progress);
         }
     }
 

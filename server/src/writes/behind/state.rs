@@ -79,6 +79,9 @@ impl Behind {
 /// Keys that may be pending at one owner.
 pub const MAX_KEYS: usize = 1_000_000;
 
+/// The time between two checks of a write that waits for the journal.
+const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The state of this node's write-behind.
 #[derive(Default)]
 pub struct Behind {
@@ -167,6 +170,31 @@ impl Behind {
             return Err(io::Error::other("writes cannot be saved without --data-dir"));
         };
         Ok(Arc::clone(journal.insert(Arc::new(Journal::create(directory)?))))
+    }
+
+    /// The reason why the journal takes no writes.
+    pub fn disk_problem(&self) -> Option<String> {
+        let journal = self.journal.lock().clone()?;
+        let failure = || Some(format!("the write-behind journal cannot be written: {}", journal.error()?));
+        if journal.hangs() { Some("the write-behind journal hangs".to_owned()) } else { failure() }
+    }
+
+    /// See [`Journal::probe`].
+    pub async fn probe_disk(&self) {
+        let journal = self.journal.lock().clone();
+        if let Some(journal) = journal {
+            journal.probe().await;
+        }
+    }
+
+    /// Returns when the journal hangs. It pauses first, so that a new write gets its refusal instead.
+    pub async fn journal_hangs(&self) {
+        loop {
+            tokio::time::sleep(HANG_CHECK_INTERVAL).await;
+            if self.journal.lock().as_ref().is_some_and(|journal| journal.hangs()) {
+                return;
+            }
+        }
     }
 
     /// True if the start has found damage in the journal.

@@ -47,6 +47,9 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<AcceptedChan
         CommandError::from(format!("ORIGINBEHIND the write is refused, because it cannot be saved: {reason}"))
     };
     let journal = behind.journal().map_err(|error| refused(&error.to_string()))?;
+    if journal.hangs() {
+        return Err(refused("the disk hangs"));
+    }
     // The store will soon have a record, so reads must look for records from now on.
     behind.is_used.store(true, Relaxed);
     let is_unclaimed = behind.unclaimed.lock().0.contains_key(&key.slot());

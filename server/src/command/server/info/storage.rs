@@ -99,6 +99,12 @@ pub(super) fn persistence(report: &mut Report<'_>) {
         ("rdb_last_load_keys_loaded", snapshots.loaded_keys.load(Relaxed)),
     ]);
     append_only_log(report, &status, requests);
+    let fault = report.node.snapshots.disk_fault.borrow().clone();
+    report.field("disk_status", if fault.is_some() { "err" } else { "ok" });
+    if let Some(fault) = fault {
+        // Clients split a line at these characters.
+        report.field("disk_fault", fault.reason.replace(": ", " - ").replace([':', ',', '='], ""));
+    }
 }
 
 /// Each save is also a rewrite of the log.
