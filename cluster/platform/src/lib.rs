@@ -23,12 +23,17 @@ thread_local! {
     static HAS_EXITED: Cell<bool> = const { Cell::new(false) };
 }
 
+/// The time between two checks of work that waits for a simulated disk that hangs.
+const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A machine on which all threads of a node are tasks of one runtime.
 #[derive(Clone)]
 pub struct SimulatedMachine {
     pub sockets: mpsc::UnboundedSender<net::SocketCall>,
     /// The longest time that blocking work takes, such as a write to the disk.
     pub disk_latency: Duration,
+    /// While this is true, no such work ends, except for [`spawn_computation`].
+    pub disk_hangs: bool,
 }
 
 /// Lets this thread run on `machine` from now on.
@@ -58,18 +63,39 @@ pub fn take_exit() -> bool {
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
-    let task = spawn_boxed(Box::new(move || Box::new(work())));
+    spawn(work, true)
+}
+
+/// As [`spawn_blocking`], for work that uses no file.
+pub fn spawn_computation<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = Result<T, JoinError>> {
+    spawn(work, false)
+}
+
+fn spawn<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+    uses_disk: bool,
+) -> impl Future<Output = Result<T, JoinError>> {
+    let task = spawn_boxed(Box::new(move || Box::new(work())), uses_disk);
     async move { Ok(*task.await?.downcast().expect("the work returns a T")) }
 }
 
 /// Not generic, because tokio's code for a task would be compiled three times for each caller.
 #[expect(clippy::disallowed_methods, reason = "this is the replacement")]
-fn spawn_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
+fn spawn_boxed(
+    work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>,
+    uses_disk: bool,
+) -> JoinHandle<Box<dyn Any + Send>> {
     if !is_simulated() {
         return tokio::task::spawn_blocking(work);
     }
     tokio::spawn(async move {
-        wait_for_disk().await;
+        if uses_disk {
+            wait_for_disk().await
+        } else {
+            take_time().await
+        }
         work()
     })
 }
@@ -98,6 +124,13 @@ pub fn simulate_writer<T: Send + 'static>(
 }
 
 async fn wait_for_disk() {
+    take_time().await;
+    while MACHINE.with_borrow(|machine| machine.as_ref().is_some_and(|machine| machine.disk_hangs)) {
+        tokio::time::sleep(HANG_CHECK_INTERVAL).await;
+    }
+}
+
+async fn take_time() {
     let longest = MACHINE.with_borrow(|machine| machine.as_ref().map(|machine| machine.disk_latency));
     tokio::time::sleep(longest.unwrap_or_default().mul_f64(rand::random())).await;
 }

@@ -112,7 +112,7 @@ impl Content {
                 }
                 // Placing the slots of a large cluster would delay the heartbeats on this thread.
                 let mut state = self.state.clone();
-                let applying = forebay_platform::spawn_blocking(move || (state.apply(change), state));
+                let applying = forebay_platform::spawn_computation(move || (state.apply(change), state));
                 let (applied, state) = applying.await.map_err(io::Error::other)?;
                 self.state = state;
                 if self.answered.len() == MAX_ANSWERED {

@@ -5,12 +5,14 @@ mod collections;
 mod expiry;
 mod ledger;
 mod pool;
+mod queues;
 mod registers;
 mod rows;
 mod transactions;
 mod write_behind;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 use forebay::base::guards::Guard;
 use forebay_redis_tests::checker::history::History;
@@ -34,6 +36,7 @@ pub(crate) enum Request {
     Expiry,
     Collection,
     Ledger,
+    Queue,
     Row,
     Sync,
     WriteBehind,
@@ -53,6 +56,10 @@ pub(crate) struct Clients {
     registers: RefCell<History>,
     transactions: RefCell<Vec<Transaction>>,
     postings: RefCell<Vec<ledger::Posting>>,
+    /// The values of the transactions that were refused because of a bad disk.
+    refused_postings: RefCell<Vec<u64>>,
+    /// By era.
+    queues: RefCell<BTreeMap<u32, queues::Queue>>,
     notes: RefCell<History>,
     /// The acknowledged fields of hashes with write-behind, each with its key.
     fields: RefCell<Vec<(String, String)>>,
@@ -72,6 +79,8 @@ impl Clients {
             registers,
             transactions,
             postings,
+            refused_postings: RefCell::default(),
+            queues: RefCell::default(),
             notes,
             fields,
             floors,
@@ -110,6 +119,7 @@ impl Clients {
         self.check_registers().await;
         self.check_transactions();
         self.check_ledgers(faults).await;
+        self.check_queues().await;
         self.check_archive(faults).await;
         if self.world.plan.has_database {
             self.check_rows().await;
@@ -128,6 +138,7 @@ impl Clients {
             Request::Expiry if rand::random_bool(0.03) => _ = self.watch_expiry(node).await,
             Request::Collection if rand::random_bool(0.3) => self.change_collection(node).await,
             Request::Ledger if rand::random_bool(0.3) => _ = self.post(node).await,
+            Request::Queue if rand::random_bool(0.3) => self.use_queue(node).await,
             Request::Row => self.use_row(node).await,
             Request::Sync if rand::random_bool(0.2) => self.sync_and_read(node).await,
             Request::WriteBehind if rand::random_bool(0.5) => self.write_behind(node).await,

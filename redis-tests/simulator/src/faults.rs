@@ -1,6 +1,7 @@
 //! Injects faults. They overlap, and half of the changes of the cluster's state attract the next
 //! one.
 
+use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::info;
 
-use crate::disk::Remains;
+use crate::disk::{FailingRead, Remains};
 use crate::machine::Machine;
 use crate::run::{DISK_LATENCY, REPORT, World};
 use crate::system::{millis, now, one_of};
@@ -37,6 +38,12 @@ pub(crate) enum Fault {
     SlowDisk,
     /// The disk of one machine is full, or at times those of all.
     FullDisk,
+    /// The disk of one machine hangs, or at times those of all.
+    HungDisk,
+    /// The writes or the syncs of a disk fail.
+    FailingDisk,
+    /// The process is killed, and one read of its next start fails.
+    ReadError,
     ClockJump,
     Join,
     Drain,
@@ -52,9 +59,21 @@ pub(crate) enum Fault {
 
 impl Fault {
     /// The faults that leave each node's memory intact.
-    pub(crate) const PASSING: [Fault; 9] = {
+    pub(crate) const PASSING: [Fault; 11] = {
         use Fault::*;
-        [Pause, Isolation, GradualIsolation, OneWayCut, SlowLinks, SlowDisk, FullDisk, ClockJump, Join]
+        [
+            Pause,
+            Isolation,
+            GradualIsolation,
+            OneWayCut,
+            SlowLinks,
+            SlowDisk,
+            FullDisk,
+            HungDisk,
+            FailingDisk,
+            ClockJump,
+            Join,
+        ]
     };
     pub(crate) const OF_DATABASE: [Fault; 7] = {
         use Fault::*;
@@ -62,9 +81,9 @@ impl Fault {
     };
     /// The faults after which the memory of a node can be gone. A drain gives up a node that is
     /// down.
-    pub(crate) const DESTRUCTIVE: [Fault; 8] = {
+    pub(crate) const DESTRUCTIVE: [Fault; 9] = {
         use Fault::*;
-        [Kill, PowerLoss, PowerLosses, LostDisk, Terminate, Drain, Blackout, TerminateAll]
+        [Kill, PowerLoss, PowerLosses, LostDisk, Terminate, Drain, Blackout, TerminateAll, ReadError]
     };
     /// The faults that have no length.
     const SUDDEN: [Fault; 7] = {
@@ -79,6 +98,10 @@ const FADING: Duration = Duration::from_millis(300);
 
 /// The longest glitch, and the longest pause between two. One alone causes no failover.
 const GLITCH_MS: u64 = 150;
+
+/// The starts of the names of the files that a starting node reads, and about the number of its reads.
+const READ_FILES: [(&str, u32); 5] =
+    [("appendonly.log", 8), ("snapshot.rdb", 3), ("raft.redb", 50), ("raft.redb.", 6), ("pending-writes", 6)];
 
 pub(crate) struct Faults {
     world: &'static World,
@@ -102,7 +125,10 @@ impl Faults {
         while now() < end {
             self.pause().await;
             let fault = one_of(&self.world.plan.faults);
-            let longest = if fault == Fault::LaggingFeed { 12_000 } else { 3000 };
+            let longest = match fault {
+                Fault::LaggingFeed | Fault::FullDisk | Fault::HungDisk | Fault::FailingDisk => 12_000,
+                _ => 3000,
+            };
             let length = millis(0..one_of(&[100, 1000, longest]));
             if let Some(machine) = self.target(fault, length) {
                 self.strike(fault, machine, length);
@@ -160,7 +186,8 @@ impl Faults {
             // A second one would leave too little time for requests.
             PowerLosses if self.world.plan.is_careful => None,
             Blackout | TerminateAll if self.world.plan.is_careful || self.injected.contains(&fault) => None,
-            Kill | PowerLoss | LostDisk | Terminate | Pause | Isolation | GradualIsolation
+            Kill | PowerLoss | LostDisk | Terminate | Pause | Isolation | GradualIsolation | HungDisk | FailingDisk
+            | ReadError
                 if self.world.plan.is_careful =>
             {
                 let promise = self.world.promise.borrow();
@@ -191,11 +218,23 @@ impl Faults {
                     other.crash(without_power, length.mul_f64(rand::random()));
                 }
             }
-            Fault::FullDisk => {
-                let are_all_full = rand::random_bool(0.3);
-                for other in world.members().into_iter().filter(|other| other.name == name || are_all_full) {
-                    other.full_until.set(other.full_until.get().max(now() + length));
+            Fault::FullDisk | Fault::HungDisk => {
+                let (strikes_all, has_reserve) = (rand::random_bool(0.3), rand::random());
+                for Machine { disk, .. } in
+                    world.members().into_iter().filter(|other| other.name == name || strikes_all)
+                {
+                    let full_until = if has_reserve { &disk.nearly_full_until } else { &disk.full_until };
+                    prolong(if fault == Fault::HungDisk { &disk.hangs_until } else { full_until }, length);
                 }
+            }
+            Fault::FailingDisk => {
+                prolong(one_of(&[&machine.disk.writes_fail_until, &machine.disk.syncs_fail_until]), length)
+            }
+            Fault::ReadError => {
+                let (file, reads) = one_of(&READ_FILES);
+                let after = rand::random_range(0..reads);
+                machine.disk.failing_read.set(Some(FailingRead { file, after, until: now() + length }));
+                machine.crash(Remains::Written, Duration::ZERO);
             }
             Fault::LostDisk => self.lose_disk(machine, length)?,
             Fault::Terminate => machine.terminate(),
@@ -204,7 +243,7 @@ impl Faults {
                     if fault == Fault::Blackout { machine.crash(without_power, length) } else { machine.terminate() }
                 }
             }
-            Fault::Pause => machine.paused_until.set(machine.paused_until.get().max(now() + length)),
+            Fault::Pause => prolong(&machine.paused_until, length),
             Fault::GradualIsolation => {
                 network::congest(name, FADING.min(length));
                 for (from, to) in others.into_iter().flat_map(|other| [(name, other), (other, name)]) {
@@ -289,6 +328,10 @@ impl Faults {
             step();
         });
     }
+}
+
+fn prolong(until: &Cell<Duration>, length: Duration) {
+    until.set(until.get().max(now() + length));
 }
 
 fn set_housekeeping(world: &World, is_on: bool) {

@@ -19,7 +19,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::disk::{self, Remains};
+use crate::disk::{self, DiskFaults, Remains};
 use crate::plan::Plan;
 use crate::system::{self, TICK, now};
 use crate::{database, run, trace};
@@ -36,7 +36,7 @@ pub(crate) struct Machine {
     pub(crate) hurries: Cell<bool>,
     /// True if the supervisor does not restart the node.
     pub(crate) retires: Cell<bool>,
-    pub(crate) full_until: Cell<Duration>,
+    pub(crate) disk: DiskFaults,
     pub(crate) clock_offset: Cell<i64>,
     pub(crate) platform: RefCell<SimulatedMachine>,
     crash: Cell<Option<Remains>>,
@@ -55,8 +55,7 @@ struct Process {
 
 impl Machine {
     pub(crate) fn new(name: &'static str, platform: SimulatedMachine) -> Machine {
-        let (starts_at, paused_until, hurries, retires, full_until, clock_offset, crash, process, node) =
-            Default::default();
+        let (starts_at, paused_until, hurries, retires, disk, clock_offset, crash, process, node) = Default::default();
         Machine {
             name,
             platform: platform.into(),
@@ -64,7 +63,7 @@ impl Machine {
             paused_until,
             hurries,
             retires,
-            full_until,
+            disk,
             clock_offset,
             crash,
             process,
@@ -93,27 +92,32 @@ impl Machine {
     pub(crate) fn tick(&'static self, plan: &Plan) {
         trace::enter(self.name);
         system::set_offset(self.clock_offset.get());
-        forebay_platform::enter(self.platform.borrow().clone());
+        let disk_hangs = now() < self.disk.hangs_until.get();
+        forebay_platform::enter(SimulatedMachine { disk_hangs, ..self.platform.borrow().clone() });
         if let Some(remains) = self.crash.take() {
             disk::crash(Path::new(self.name), remains, || trace::muted(|| self.end()))
                 .expect("the directory is writable");
         }
-        let is_full = now() < self.full_until.get();
         if self.retires.get() && self.process.borrow().is_none() {
             self.starts_at.take();
         }
-        disk::IS_FULL.set(is_full);
+        self.disk.apply_to(|| self.tick_process(plan));
+        if forebay_platform::take_exit() {
+            self.crash(Remains::Written, Duration::ZERO);
+        }
+    }
+
+    fn tick_process(&'static self, plan: &Plan) {
         match &mut *self.process.borrow_mut() {
             Some(process) if process.main.is_finished() => self.crash(Remains::Written, Duration::ZERO),
             Some(process) if now() < self.paused_until.get() => process.missed += TICK,
             Some(process) => process.tick(),
-            // A node does not start on a full disk, so its supervisor tries again later.
-            place if !is_full && self.starts_at.get().is_some_and(|at| at <= now()) => {
+            // A node does not start on a full or failing disk, so its supervisor tries again later.
+            place if !self.disk.refuses_writes() && self.starts_at.get().is_some_and(|at| at <= now()) => {
                 place.insert(self.start(plan)).tick()
             }
             None => {}
         }
-        disk::IS_FULL.set(false);
     }
 
     fn start(&'static self, plan: &Plan) -> Process {
@@ -134,8 +138,8 @@ impl Machine {
         let began = now();
         let app = match App::start(&config, &Handle::current()).await {
             Ok(app) => app,
-            // The disk has filled up during the start, so the supervisor tries again later.
-            Err(error) if self.full_until.get() > began && error.to_string().contains("No space left on device") => {
+            // The disk has failed during the start, so the supervisor tries again later.
+            Err(error) if self.disk.failed_at.get() > Some(began) && error.to_string().contains("(os error") => {
                 return warn!("the node exits: {error}");
             }
             Err(error) => run::fail(format!("{} does not start: {error}", self.name)),

@@ -54,7 +54,8 @@ impl Plan {
         let appendfsync = one_of(&[None, None, None, Some("always"), Some("always"), Some("everysec")]);
         if appendfsync.is_some() {
             faults.extend(some_of(&[Fault::PowerLoss, Fault::PowerLosses, Fault::Blackout]));
-            requests.push(Request::Ledger);
+            faults.extend(some_of(&[Fault::FullDisk, Fault::HungDisk, Fault::FailingDisk, Fault::ReadError]));
+            requests.extend([Request::Ledger, Request::Queue]);
         }
         if has_database {
             faults.extend(some_of(&Fault::OF_DATABASE));

@@ -21,6 +21,7 @@ pub(crate) struct Promise {
     /// The newest state that any node has applied.
     pub(crate) state: Option<Arc<ClusterState>>,
     is_settled: bool,
+    has_good_disks: bool,
     /// The machines that have crashed or were declared down since the cluster was whole.
     pub(crate) failed: BTreeSet<&'static str>,
     pub(crate) whole_since: Option<Duration>,
@@ -36,13 +37,14 @@ impl Promise {
         if let Some(state) = states.max_by_key(|state| state.epoch()).filter(|state| state.epoch() > self.epoch()) {
             let before = self.to_string();
             self.note_failed_drains(&machines, &state);
+            self.has_good_disks = state.bad_disks().is_empty();
             (self.is_settled, self.state) = (state.is_settled(), Some(state));
             if self.to_string() != before {
                 info!("epoch {}: {self}", self.epoch());
             }
         }
         let Some(state) = self.state.clone() else { return };
-        let is_whole = self.is_settled && state.members().count() == machines.len();
+        let is_whole = self.is_settled && self.has_good_disks && state.members().count() == machines.len();
         if is_whole && machines.iter().all(|machine| serves(machine, &state)) {
             self.failed.clear();
             self.whole_since.get_or_insert_with(now);
@@ -99,6 +101,9 @@ fn has_failed(machine: &Machine, state: &ClusterState) -> bool {
 fn serves(machine: &Machine, state: &ClusterState) -> bool {
     machine.paused_until.get() <= now()
         && machine.node().is_some_and(|node| node.is_taking_part() && !node.gates.is_draining())
+        && machine
+            .node()
+            .is_some_and(|node| node.snapshots.disk_problem().is_none() && node.snapshots.disk_fault.borrow().is_none())
         && !has_failed(machine, state)
 }
 
@@ -106,8 +111,10 @@ impl fmt::Display for Promise {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(state) = &self.state else { return out.write_str("no cluster has formed") };
         out.write_str(if self.is_settled { "settled" } else { "slots move" })?;
-        state
-            .members()
-            .try_for_each(|it| write!(out, ", {} #{} {}", it.description.host, it.number, it.status.as_str()))
+        for member in state.members() {
+            let disk = if state.disk_fault(member).is_some() { " with a bad disk" } else { "" };
+            write!(out, ", {} #{} {}{disk}", member.description.host, member.number, member.status.as_str())?;
+        }
+        Ok(())
     }
 }

@@ -149,7 +149,11 @@ fn simulate(plan: Plan, case: Case) {
     loop {
         trace::enter(OUTSIDE);
         system::set_offset(0);
-        forebay_platform::enter(SimulatedMachine { sockets: sockets.clone(), disk_latency: DISK_LATENCY });
+        forebay_platform::enter(SimulatedMachine {
+            sockets: sockets.clone(),
+            disk_latency: DISK_LATENCY,
+            disk_hangs: false,
+        });
         world.promise.borrow_mut().observe(world);
         world.links.borrow_mut().apply(&sim);
         sim.step().expect("no host fails");
@@ -163,7 +167,7 @@ fn simulate(plan: Plan, case: Case) {
 fn add_kernel(sim: &mut Sim<'_>, name: &str) -> SimulatedMachine {
     let (sockets, calls) = mpsc::unbounded_channel();
     sim.client(name, network::kernel(calls));
-    SimulatedMachine { sockets, disk_latency: DISK_LATENCY }
+    SimulatedMachine { sockets, disk_latency: DISK_LATENCY, disk_hangs: false }
 }
 
 async fn direct(world: &'static World, case: Case) {

@@ -2,6 +2,7 @@
 //! each guard, and each bug that a seed has found, gets a scene. The checks are those of any run.
 
 mod backlog;
+mod bad_disks;
 mod disks;
 mod fences;
 mod owners;
@@ -58,6 +59,18 @@ pub(crate) enum Scene {
     Replacement,
     /// The owner is paused while no disk takes a write
     FullDisks,
+    /// The owner's disk is full, except for the reserve of its Raft log, while a client takes jobs
+    FullOwner,
+    /// The owner's disk hangs while a client takes jobs
+    HungOwner,
+    /// The same, and the owner is the Raft leader
+    HungLeader,
+    /// All disks hang while a client reads and takes jobs
+    HungDisks,
+    /// With `appendfsync always`, the owner's disk hangs, and later both replicas' disks are full
+    SpareDisks,
+    /// A read of the only copy's log or snapshot fails at a start
+    ReadErrors,
     /// All nodes lose their power right after a write
     Blackout,
     /// The two nodes that have a write lose their power, and one of them returns
@@ -135,7 +148,11 @@ impl Scene {
         match self {
             Scene::Replacement => Plan { has_spares: true, min_acks: 2, ..keys },
             Scene::FullDisks => Plan { requests: vec![Request::Register], min_acks: 2, ..Plan::plain() },
-            Scene::Blackout | Scene::TwoPowerLosses => {
+            Scene::FullOwner | Scene::HungOwner | Scene::HungLeader | Scene::HungDisks => {
+                Plan { appendfsync: Some("everysec"), min_acks: 2, ..Plan::plain() }
+            }
+            Scene::ReadErrors => Plan { appendfsync: Some("always"), copies: 1, ..Plan::plain() },
+            Scene::Blackout | Scene::TwoPowerLosses | Scene::SpareDisks => {
                 Plan { appendfsync: Some("always"), min_acks: 2, ..Plan::plain() }
             }
             Scene::TornLog | Scene::TornSnapshot => Plan { appendfsync: Some("no"), ..Plan::plain() },
@@ -185,6 +202,12 @@ impl Scene {
         match self {
             Scene::Replacement => disks::replacement(world).await,
             Scene::FullDisks => disks::full_disks(world, faults).await,
+            Scene::FullOwner => bad_disks::full_owner(world, clients).await,
+            Scene::HungOwner => bad_disks::hung_owner(world, clients, false).await,
+            Scene::HungLeader => bad_disks::hung_owner(world, clients, true).await,
+            Scene::HungDisks => bad_disks::hung_disks(world, clients).await,
+            Scene::SpareDisks => bad_disks::spare_disks(world, clients).await,
+            Scene::ReadErrors => bad_disks::read_errors(world, clients).await,
             Scene::Blackout => disks::blackout(world, clients, faults).await,
             Scene::TwoPowerLosses => disks::two_power_losses(world, clients, faults).await,
             Scene::TornLog => disks::torn_log(world, clients, faults).await,

@@ -1,6 +1,6 @@
 //! The clocks and the random numbers of the simulation's thread.
 //!
-//! The binary defines its own `clock_gettime`, `getrandom`, `write` and `fsync`. They take the place of
+//! The binary defines its own `clock_gettime`, `getrandom`, `read`, `write` and `fsync`. They take the place of
 //! glibc's for all linked code, so libraries such as openraft and redb need no seam.
 
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
@@ -75,6 +75,7 @@ mod glibc {
     use rand::Rng;
 
     use super::*;
+    use crate::disk::{self, Call};
 
     #[unsafe(no_mangle)]
     unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
@@ -117,30 +118,40 @@ mod glibc {
     }
 
     #[unsafe(no_mangle)]
+    unsafe extern "C" fn read(descriptor: c_int, bytes: *mut libc::c_void, length: usize) -> isize {
+        // SAFETY: the arguments are the caller's.
+        unless_faulty(Call::Read, descriptor, || unsafe { syscall(libc::SYS_read, descriptor, bytes, length) })
+    }
+
+    #[unsafe(no_mangle)]
+    unsafe extern "C" fn pread64(descriptor: c_int, bytes: *mut libc::c_void, length: usize, at: i64) -> isize {
+        // SAFETY: the arguments are the caller's.
+        unless_faulty(Call::Read, descriptor, || unsafe { syscall(libc::SYS_pread64, descriptor, bytes, length, at) })
+    }
+
+    #[unsafe(no_mangle)]
     unsafe extern "C" fn write(descriptor: c_int, bytes: *const libc::c_void, length: usize) -> isize {
         // SAFETY: the arguments are the caller's.
-        unless_full(descriptor, || unsafe { syscall(libc::SYS_write, descriptor, bytes, length) })
+        unless_faulty(Call::Write, descriptor, || unsafe { syscall(libc::SYS_write, descriptor, bytes, length) })
     }
 
     #[unsafe(no_mangle)]
     unsafe extern "C" fn pwrite64(descriptor: c_int, bytes: *const libc::c_void, length: usize, at: i64) -> isize {
         // SAFETY: the arguments are the caller's.
-        unless_full(descriptor, || unsafe { syscall(libc::SYS_pwrite64, descriptor, bytes, length, at) })
+        unless_faulty(Call::Write, descriptor, || unsafe { syscall(libc::SYS_pwrite64, descriptor, bytes, length, at) })
     }
 
-    fn unless_full(descriptor: c_int, write: impl FnOnce() -> libc::c_long) -> isize {
-        if descriptor <= libc::STDERR_FILENO || !crate::disk::IS_FULL.get() {
-            return write() as isize;
-        }
+    fn unless_faulty(call: Call, descriptor: c_int, work: impl FnOnce() -> libc::c_long) -> isize {
+        let Some(error) = disk::error_of(call, descriptor) else { return work() as isize };
         // SAFETY: the pointer is that of this thread's `errno`.
-        unsafe { libc::__errno_location().write(libc::ENOSPC) };
+        unsafe { libc::__errno_location().write(error) };
         -1
     }
 
     #[unsafe(no_mangle)]
     extern "C" fn fsync(descriptor: c_int) -> c_int {
-        crate::disk::sync(descriptor).expect("the simulated disk is readable");
-        0
+        let sync = || disk::sync(descriptor).map(|()| 0).expect("the simulated disk is readable");
+        unless_faulty(Call::Sync, descriptor, sync) as c_int
     }
 
     #[unsafe(no_mangle)]

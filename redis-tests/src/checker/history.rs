@@ -44,7 +44,7 @@ impl Outcome {
     /// "carried out".
     pub fn of_error(words: &str) -> Self {
         let code = words.split(' ').next().unwrap_or_default();
-        let is_refusal = matches!(code, "CLUSTERDOWN" | "MOVED" | "TRYAGAIN" | "LOADING" | "MASTERDOWN");
+        let is_refusal = matches!(code, "CLUSTERDOWN" | "MOVED" | "TRYAGAIN" | "LOADING" | "MASTERDOWN" | "MISCONF");
         if is_refusal && !words.contains("carried out") {
             Self::Refused(words.to_owned())
         } else {

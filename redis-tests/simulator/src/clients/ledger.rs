@@ -28,7 +28,9 @@ impl Clients {
         let (ledger, value, began) = (rand::random_range(0..LEDGERS), self.next_value(), now());
         let [one, other] = self.lists_of(ledger);
         let requests = format!("MULTI; RPUSH {one} {value}; RPUSH {other} {value}; EXEC");
-        let is_acknowledged = self.pool.take(node).pipeline(&requests).await[3].items().is_some();
+        let reply = self.pool.take(node).pipeline(&requests).await.remove(3);
+        let is_acknowledged = reply.items().is_some();
+        self.refused_postings.borrow_mut().extend(reply.is_error("MISCONF").then_some(value));
         self.postings.borrow_mut().extend(is_acknowledged.then(|| Posting { ledger, value, began, ended: now() }));
         is_acknowledged
     }
@@ -52,6 +54,9 @@ impl Clients {
             values.sort_unstable();
             if let Some(pair) = values.windows(2).find(|pair| pair[0] == pair[1]) {
                 fail(format!("ledger {ledger} has {} twice", pair[0]));
+            }
+            if let Some(value) = self.refused_postings.borrow().iter().find(|it| values.binary_search(it).is_ok()) {
+                fail(format!("ledger {ledger} has {value}, which was refused because of a bad disk"));
             }
             let postings = self.postings.borrow();
             let mut promised = postings.iter().filter(|posting| posting.ledger == ledger && self.is_promised(posting));

@@ -30,7 +30,7 @@ pub(super) async fn replacement(world: &'static World) {
 
 pub(super) async fn full_disks(world: &'static World, faults: &mut Faults) {
     let [owner, ..] = cast(world);
-    world.members().iter().for_each(|machine| machine.full_until.set(now() + 3 * SECOND));
+    world.members().iter().for_each(|machine| machine.disk.full_until.set(now() + 3 * SECOND));
     faults.strike(Fault::Pause, owner, 4 * SECOND);
 }
 
