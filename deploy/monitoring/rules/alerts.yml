@@ -184,12 +184,12 @@ groups:
           runbook: docs/alerts.md#forebaydisknearlyfull
       - alert: ForebayLogFailing
         expr: |-
-          forebay_aof_failing > 0
+          forebay_disk_failing > 0 or forebay_aof_failing > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} cannot write its append-only log, and refuses writes."
+          summary: "The disk of {{ $labels.instance }} is full, fails or hangs, so the node cannot store writes."
           runbook: docs/alerts.md#forebaylogfailing
       - alert: ForebayLogIsSlow
         expr: |-

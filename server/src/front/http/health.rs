@@ -61,7 +61,7 @@ pub(super) async fn ready(
 /// the next node may be restarted. Later moves of slots do not change the status.
 pub(super) async fn settled(State(engine): State<Arc<Engine>>) -> (StatusCode, String) {
     let node = engine.node();
-    match (with_disk_fault(node, readiness(node)), node.member()) {
+    match (readiness(node), node.member()) {
         ((StatusCode::OK, _), Some(member)) if !member.health.has_settled() => {
             (StatusCode::SERVICE_UNAVAILABLE, "slots are still moving, or their replicas are being filled\n".to_owned())
         }
