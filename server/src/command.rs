@@ -8,6 +8,7 @@ mod hyperloglog;
 mod json;
 pub(crate) mod key;
 mod list;
+mod new_collection;
 pub mod session;
 mod set;
 mod sorted_set;

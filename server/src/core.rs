@@ -2,6 +2,7 @@
 
 pub mod gates;
 pub mod identity;
+pub mod key_limit;
 pub mod member;
 pub mod output_limits;
 pub mod packing;
@@ -89,13 +90,16 @@ impl Core {
         if is_unset { EvictionPolicy::NoEviction } else { self.store.settings().policy() }
     }
 
-    /// All entries that this node may evict.
-    pub fn eviction_limit(&self) -> EvictionScope {
-        if self.settings.is_limit_automatic.load(Relaxed) {
-            EvictionScope::Loaded
-        } else {
-            self.store.settings().policy().scope()
-        }
+    /// The keys of clients among which this node evicts at present. `None` if it evicts none.
+    pub fn key_scope(&self) -> Option<EvictionScope> {
+        let is_chosen = !self.settings.is_limit_automatic.load(Relaxed);
+        self.store.key_scope(self.settings.maxmemory.load(Relaxed)).filter(|_| is_chosen)
+    }
+
+    /// The bytes of clients' keys, which [`key_limit`] limits.
+    #[inline]
+    pub fn key_bytes(&self) -> u64 {
+        self.store.bytes(EvictionScope::Keys)
     }
 
     /// True if this node may serve its slots. False when its lease has ended, because other nodes

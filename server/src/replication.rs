@@ -131,8 +131,6 @@ pub struct Replication {
     /// Notified when a peer has acknowledged a sync.
     has_synced_more: Notify,
     aof: OnceLock<Arc<aof::AppendOnlyLog>>,
-    /// The bytes of huge values whose replacements are arriving.
-    superseded_bytes: AtomicU64,
     /// The same switches as the node's own.
     pub(crate) guards: Guards,
     /// The read leases of this node's replicas.
@@ -197,10 +195,13 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
-    /// True if a full sync should wait, because memory is short while dropped entries are about to be freed.
-    fn awaits_memory(&self, _is_huge: bool) -> bool {
+    /// True if further records should wait, because memory is short and is about to be freed.
+    fn awaits_memory(&self) -> bool {
         false
     }
+
+    /// Notes that a full or partial sync brings keys.
+    fn note_sync(&self) {}
 
     /// True if the save should read the key before it is written.
     fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
@@ -267,11 +268,6 @@ impl Replication {
 
     fn has_readers(&self) -> bool {
         Arc::strong_count(&self.readers) > 1
-    }
-
-    /// The bytes of old values that full syncs are about to free.
-    pub fn superseded_bytes(&self) -> u64 {
-        self.superseded_bytes.load(Relaxed)
     }
 
     /// The bytes that wait to be sent to replicas.

@@ -44,6 +44,9 @@ pub mod levels {
     pub const WHOLE_REMOVAL: Release = Release::new(0, 16);
     /// Slots leave a node with a bad disk. An earlier release would hand them back.
     pub const BAD_DISKS: Release = Release::new(0, 16);
+    /// A replica asks for the eviction of keys only if keys are too many. Until then, it may mean
+    /// loaded entries, too.
+    pub const KEY_SHARE: Release = Release::new(0, 16);
 }
 
 impl Release {

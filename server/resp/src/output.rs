@@ -37,8 +37,8 @@ struct Link {
     value: Bytes,
 }
 
-/// A position in a [`Reply`](crate::Reply), for [`rewind`](crate::Reply::rewind).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// A position in a [`Reply`](crate::Reply), for [`rewind`](crate::Reply::rewind). The default is its start.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     text: u64,
     links: u64,
@@ -64,6 +64,21 @@ impl Output {
         }
         self.linked += value.len();
         self.links.push_back(Link { at: self.text.len(), value });
+    }
+
+    #[inline]
+    pub(crate) fn buffered(&self) -> usize {
+        self.text.len()
+    }
+
+    pub(crate) fn detach(&mut self, mark: Mark) -> usize {
+        let marked = mark.text.saturating_sub(self.dropped_text) as usize;
+        let start = marked.max(self.written).max(self.links.back().map_or(0, |link| link.at));
+        let piece = Bytes::copy_from_slice(&self.text[start..]);
+        let len = piece.len();
+        self.text.truncate(start);
+        self.link(piece);
+        len
     }
 
     pub(crate) fn clear(&mut self) {

@@ -70,6 +70,18 @@ impl Reply {
         self.output.rewind(mark);
     }
 
+    /// The bytes in the buffer, into which small values are copied.
+    #[inline]
+    pub fn buffered(&self) -> usize {
+        self.output.buffered()
+    }
+
+    /// Moves the buffer's bytes behind `mark` and behind the last shared value into an allocation of
+    /// their own, and returns their number. Later marks become invalid.
+    pub fn detach(&mut self, mark: Mark) -> usize {
+        self.output.detach(mark)
+    }
+
     /// The unwritten bytes in order, in slices that are not empty.
     pub fn chunks(&self) -> impl Iterator<Item = &[u8]> {
         self.output.chunks()

@@ -1,4 +1,4 @@
-//! The shares of `maxmemory` that the node's own buffers may take, so that they evict no client's key.
+//! The shares of `maxmemory` that the node's own buffers may take.
 //! Like the used memory, the limit belongs to the whole process.
 
 use std::collections::HashMap;
@@ -10,14 +10,7 @@ use bytes::Bytes;
 
 static MAXMEMORY: AtomicUsize = AtomicUsize::new(0);
 
-/// The rounds of housekeeping for which the buffers of the last transfer may still exist.
-static TRANSFER_ROUNDS: AtomicUsize = AtomicUsize::new(0);
-const ROUNDS_AFTER_TRANSFER: usize = 10;
-
-/// The most bytes by which transfers may exceed the limit.
-const MOST_FOR_TRANSFERS: usize = 16 << 20;
-
-/// A buffer that gives way to clients' keys keeps one part in this many of its share.
+/// When memory is short, a buffer keeps one part in this many of its share.
 pub const GIVING_WAY: usize = 4;
 
 /// One part in this many of `maxmemory`.
@@ -48,21 +41,6 @@ pub fn set_maxmemory(bytes: u64) {
     MAXMEMORY.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
 }
 
-/// Notes a step of an export, a full sync, or the load of a snapshot.
-pub fn note_transfer() {
-    TRANSFER_ROUNDS.store(ROUNDS_AFTER_TRANSFER, Relaxed);
-}
-
-/// Counts a round of housekeeping.
-pub fn end_round() {
-    let _none_left = TRANSFER_ROUNDS.try_update(Relaxed, Relaxed, |rounds| rounds.checked_sub(1));
-}
-
-/// The bytes above the limit that cause no eviction now, so that a full node can be copied.
-pub fn for_transfers() -> usize {
-    if TRANSFER_ROUNDS.load(Relaxed) > 0 { QUEUE.up_to(MOST_FOR_TRANSFERS) } else { 0 }
-}
-
 impl Budget {
     /// The budget in bytes, but no more than `most`.
     #[inline]
@@ -73,7 +51,7 @@ impl Budget {
         }
     }
 
-    /// The budget of a buffer that gives way to clients' keys.
+    /// The budget of a buffer while memory is short.
     pub fn reduced(self) -> Budget {
         Budget(self.0 * GIVING_WAY)
     }

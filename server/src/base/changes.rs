@@ -17,9 +17,6 @@ use forebay_store::{ChangedKeys, Key, Keyspace};
 /// A run's list is first shortened at this many commands. Each takes about 500 bytes.
 const LONG: usize = 2048;
 
-/// The elements from which the size of a collection is estimated.
-const SAMPLES: usize = 16;
-
 /// One command's change of one key.
 #[derive(Clone, Copy)]
 pub struct KeyChange<'c> {
@@ -102,7 +99,7 @@ impl RunChanges {
             *bytes = bytes.zip(replay.bytes()).map(|(earlier, own)| earlier + own);
         }
         replayed.retain(|_, (key, bytes)| {
-            bytes.is_none_or(|bytes| keyspace.peek(key).is_none_or(|entry| entry.memory_usage(Some(SAMPLES)) <= bytes))
+            bytes.is_none_or(|bytes| keyspace.peek(key).is_none_or(|entry| entry.memory_usage() <= bytes))
         });
         // The keys whose value is sent, each with true once a command that stays lists it.
         let mut whole: HashMap<_, bool> = replayed.into_keys().map(|name| (name, false)).collect();

@@ -43,6 +43,10 @@ pub enum CommandError {
     WrongPass,
     #[error("OOM command not allowed when used memory > 'maxmemory'.")]
     OutOfMemory,
+    /// The reply or the result needs about this many bytes, and the run has changed nothing. The engine
+    /// makes room if it can, and runs the request again.
+    #[error("{}", CommandError::NO_ROOM)]
+    NoRoom(usize),
     /// No node can serve the keys now.
     #[error("CLUSTERDOWN the owner of the keys cannot be reached now; try again later")]
     Down,
@@ -71,6 +75,10 @@ pub enum CommandError {
 }
 
 impl CommandError {
+    /// The text of [`Self::NoRoom`].
+    pub const NO_ROOM: &'static str = "OOM the request or its result does not fit into the memory that is free beside the \
+                                       keys: use smaller parts, or raise maxmemory";
+
     /// The error of an EXEC that was refused with the error `reason`.
     pub(crate) fn discarded(reason: &str) -> CommandError {
         let reason = reason.strip_prefix("ERR ").unwrap_or(reason);

@@ -6,6 +6,7 @@ mod hiding;
 mod nested;
 pub mod options;
 pub mod permission;
+pub mod room;
 pub mod spec;
 
 use std::ops::RangeInclusive;

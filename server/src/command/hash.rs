@@ -198,23 +198,20 @@ fn hgetall(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
         return Ok(());
     };
     call.reply.map(hash.len());
-    for (field, value) in hash.iter() {
-        call.reply.bulk(field);
-        call.reply.bulk(value);
-    }
-    Ok(())
+    call.write_each(hash.iter(), |reply, (field, value)| {
+        reply.bulk(field);
+        reply.bulk(value);
+    })
 }
 
 fn hkeys(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let hash = keyspace.read_hash(&call.keys[0])?;
-    write_each(call, hash, |(field, _)| field);
-    Ok(())
+    write_each(call, hash, |(field, _)| field)
 }
 
 fn hvals(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let hash = keyspace.read_hash(&call.keys[0])?;
-    write_each(call, hash, |(_, value)| value);
-    Ok(())
+    write_each(call, hash, |(_, value)| value)
 }
 
 fn hset(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
@@ -338,9 +335,11 @@ fn write_value(reply: &mut Reply, value: Option<&[u8]>) {
     }
 }
 
-fn write_each<'h>(call: &mut Call<'_>, hash: Option<HashRef<'h>>, part: impl Fn((&'h [u8], &'h [u8])) -> &'h [u8]) {
+fn write_each<'h>(
+    call: &mut Call<'_>,
+    hash: Option<HashRef<'h>>,
+    part: impl Fn((&'h [u8], &'h [u8])) -> &'h [u8],
+) -> Result<(), CommandError> {
     call.reply.array(hash.map_or(0, |hash| hash.len()));
-    for pair in hash.iter().flat_map(HashRef::iter) {
-        call.reply.bulk(part(pair));
-    }
+    call.write_each(hash.iter().flat_map(HashRef::iter), |reply, pair| reply.bulk(part(pair)))
 }

@@ -222,6 +222,8 @@ fn copy(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     let copies = look(keyspace, from).is_some() && (options.replace || is_free(keyspace, to));
     if copies {
         call.guard_target(to)?;
+        let mut room = call.room();
+        room.take(keyspace.peek(from).map_or(0, |entry| entry.memory_usage()))?;
         keyspace.copy_of(from).into_iter().for_each(|copied| keyspace.put(to, copied));
         call.notify(keyspace, Classes::GENERIC, "copy_to", to);
     }

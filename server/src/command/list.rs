@@ -304,8 +304,7 @@ fn lrange(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comman
     };
     let range = range.elements(list.len());
     call.reply.array(range.len());
-    list.iter_from(range.start).take(range.len()).for_each(|element| call.reply.bulk(element));
-    Ok(())
+    call.write_each(list.iter_from(range.start).take(range.len()), Reply::bulk)
 }
 
 fn lset(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {

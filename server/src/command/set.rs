@@ -152,8 +152,7 @@ fn smembers(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comm
     let set = keyspace.read_set(&call.keys[0])?;
     call.reply.set(set.map_or(0, |set| set.len()));
     let mut scratch = itoa::Buffer::new();
-    set.iter().flat_map(|set| set.iter()).for_each(|member| call.reply.bulk(member.as_bytes(&mut scratch)));
-    Ok(())
+    call.write_each(set.iter().flat_map(|set| set.iter()), |reply, member| reply.bulk(member.as_bytes(&mut scratch)))
 }
 
 fn smove(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {

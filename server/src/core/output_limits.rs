@@ -118,6 +118,14 @@ impl Unsent {
         }
     }
 
+    /// The milliseconds since the connection began to stall. 0 if it does not stall.
+    pub fn stalled_for(&self, now: UnixMillis) -> UnixMillis {
+        match self.since.load(Relaxed) {
+            0 => 0,
+            since => now - since,
+        }
+    }
+
     /// Notes that there is no room for the client's next requests.
     pub fn blocked(&self, now: UnixMillis) {
         if self.blocked_since.load(Relaxed) == 0 {

@@ -16,7 +16,9 @@ use forebay_cluster::peer::Password;
 use forebay_store::UnixMillis;
 use parking_lot::Mutex;
 
+use super::key_limit::KeyLimit;
 use super::output_limits::OutputLimits;
+use crate::base::budget;
 use crate::replication::aof::LogSettings;
 use crate::replication::read_leases::ReplicaReads;
 
@@ -24,7 +26,8 @@ use crate::replication::read_leases::ReplicaReads;
 pub struct Settings {
     /// The limit of allocated bytes. 0 for no limit.
     pub maxmemory: AtomicU64,
-    /// The part of `maxmemory` that may not be allocated, because the allocator takes more memory
+    pub key_limit: KeyLimit,
+    /// The part of `maxmemory` that loaded entries leave free, because the allocator takes more memory
     /// from the system than it hands out. See [`crate::keyspace::upkeep`].
     pub withheld: AtomicU64,
     pub lowering: LoweredLimit,
@@ -101,11 +104,11 @@ pub struct Settings {
     remembered: Mutex<BTreeMap<&'static str, String>>,
 }
 
-/// The time after `maxmemory` was set below the memory in use. Until enough entries are evicted,
-/// writes go on as long as memory does not grow.
+/// The time after `maxmemory` was set below the memory in use. Until enough keys are evicted,
+/// writes go on as long as the keys do not grow.
 #[derive(Default)]
 pub struct LoweredLimit {
-    /// The fewest allocated bytes since the limit was lowered. 0 if the limit was never lowered in
+    /// The fewest bytes of keys since the limit was lowered. 0 if the limit was never lowered in
     /// this way.
     least: AtomicU64,
     /// Until this time, resident memory may exceed the limit, because the allocator returns the
@@ -118,16 +121,15 @@ pub struct LoweredLimit {
 const RETURNED: UnixMillis = 10_000;
 
 impl LoweredLimit {
-    /// Notes that `maxmemory` is now below the `used` bytes.
-    pub fn begin(&self, used: u64, now: UnixMillis) {
-        self.least.store(used, Relaxed);
+    /// Notes that `maxmemory` is now too low for the memory in use.
+    pub fn begin(&self, key_bytes: u64, now: UnixMillis) {
+        self.least.store(key_bytes, Relaxed);
         self.until.store(now + RETURNED, Relaxed);
     }
 
-    /// The number of allocated bytes up to which writes are accepted, even if it is above the
-    /// limit.
-    pub fn tolerated(&self, used: u64) -> u64 {
-        self.least.fetch_min(used, Relaxed)
+    /// The bytes of keys up to which writes are accepted, even if they are above the limit.
+    pub fn tolerated(&self, key_bytes: u64) -> u64 {
+        self.least.fetch_min(key_bytes, Relaxed)
     }
 
     /// True if resident memory may exceed the limit.
@@ -155,7 +157,14 @@ mod defaults {
 }
 
 impl Settings {
-    /// The number of bytes that may be allocated before entries are evicted. `None` for no limit.
+    /// Sets the limit of allocated bytes, or 0 for none, and the limits that follow from it.
+    pub fn set_maxmemory(&self, bytes: u64) {
+        self.maxmemory.store(bytes, Relaxed);
+        self.key_limit.set_maxmemory(bytes);
+        budget::set_maxmemory(bytes);
+    }
+
+    /// The number of bytes that may be allocated before loaded entries are evicted. `None` for no limit.
     #[inline]
     pub fn memory_budget(&self) -> Option<u64> {
         match self.maxmemory.load(Relaxed) {
@@ -192,6 +201,7 @@ impl Default for Settings {
     fn default() -> Settings {
         Settings {
             maxmemory: AtomicU64::new(0),
+            key_limit: KeyLimit::default(),
             withheld: AtomicU64::new(0),
             lowering: LoweredLimit::default(),
             is_limit_automatic: AtomicBool::new(true),

@@ -25,6 +25,7 @@ use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
 use crate::command::server::monitor;
 use crate::command::session::{EntryPort, Session};
+use crate::keyspace::upkeep::reserve;
 use crate::redis::tracking;
 use crate::redis::waiting::WaitingRequest;
 
@@ -38,7 +39,7 @@ const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 pub enum Wait {
     /// Loads of its keys.
     Loads(Loads),
-    /// The end of `CLIENT PAUSE` or of a long script, or the cluster's consent to new formats
+    /// The end of `CLIENT PAUSE` or of a long script, or memory that is about to be freed
     /// ([`gates`]). The request then starts over.
     Gate,
     /// The reply of the keys' owner, which the request was forwarded to.
@@ -81,6 +82,8 @@ pub enum Wait {
     },
     /// A save or a transfer that has yet to read the keys of this write. The request then runs again.
     SaveStep,
+    /// This many bytes of the reserve, for the reply or the result. The request then runs again.
+    Room(usize),
     /// The end of the session's suspensions, because the request could overtake its earlier writes
     /// at another owner. It then runs again.
     PendingRevocations,
@@ -248,6 +251,12 @@ impl Engine {
             Wait::SaveStep => {
                 Box::pin(tokio::time::sleep(crate::keyspace::snapshot::WRITE_PAUSE)).await;
                 self.run_again(session, args, reply, load_results)
+            }
+            Wait::Room(bytes) => {
+                if retries.another_run() && Box::pin(reserve::wait_for(&self.node.upkeep, bytes)).await {
+                    return self.run_again(session, args, reply, load_results);
+                }
+                self.end(session, command, args, reply, Err(CommandError::NoRoom(bytes)), &mut clock)
             }
             here @ (Wait::Sleep(_) | Wait::Gate | Wait::Loads(_)) => Step::Wait(here),
         }

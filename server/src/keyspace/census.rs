@@ -75,9 +75,6 @@ const LOCKED_ENTRIES: usize = 128;
 
 pub const LARGEST: usize = 10;
 
-/// The size of a collection is estimated from this many elements, as in `MEMORY USAGE`.
-const SAMPLED_ELEMENTS: usize = 5;
-
 /// The census, after a further step if one is due.
 pub fn advanced<'c>(census: &'c Mutex<Census>, cache: &Cache) -> MutexGuard<'c, Census> {
     let mut census = census.lock();
@@ -119,7 +116,7 @@ fn step(cache: &Cache, census: &mut Census) {
 }
 
 fn count(census: &mut Census, groups: Option<&Groups>, entry: VisitedEntry<'_>) {
-    let (bytes, kind) = (entry.allocated(SAMPLED_ELEMENTS) as u64, entry.object_type());
+    let (bytes, kind) = (entry.allocated() as u64, entry.object_type());
     if let Some(rules) = groups.filter(|_| entry.db() == 0).and_then(|groups| groups.rules_of(entry.key())) {
         // An invalidation of the whole group leaves its entries in the store for a while.
         if entry.filled_by().is_some_and(|mark| mark != rules.definition) {

@@ -291,12 +291,17 @@ impl Snapshots {
     }
 
     #[inline]
-    fn is_saving(&self) -> bool {
+    pub fn is_saving(&self) -> bool {
         self.step_began.load(Relaxed) != NO_SAVE
     }
 
     fn is_stalled(&self, now: UnixMillis) -> bool {
         now - self.step_began.load(Relaxed) >= LONGEST_STEP_MS
+    }
+
+    /// True if a save is under way, and makes no progress.
+    pub fn has_stalled(&self) -> bool {
+        self.is_saving() && self.is_stalled(self.core.clock.unix_millis())
     }
 
     /// Notes the start of a save's step. `None` at the end of the save.
@@ -311,7 +316,7 @@ impl Snapshots {
     }
 
     /// True if a write should let a save or a transfer read the key first. Beside a stalled save, the
-    /// write copies the value instead, unless the copy would evict other keys.
+    /// write copies the value instead, unless the copy would exceed `maxmemory`.
     pub fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
         if !keyspace.should_wait_for_snapshot(key) {
             return false;
@@ -319,9 +324,8 @@ impl Snapshots {
         if self.core.store.has_lent() || !self.is_stalled(self.core.clock.unix_millis()) {
             return true;
         }
-        let copy = keyspace.peek(key).map_or(0, |entry| entry.memory_usage(Some(LentEntry::SAMPLES)));
-        // The size is an estimate.
-        let needed = memory::used() + 2 * copy as u64;
+        let copy = keyspace.peek(key).map_or(0, |entry| entry.memory_usage());
+        let needed = memory::used() + copy as u64;
         copy >= LentEntry::HUGE && self.core.settings.memory_budget().is_some_and(|budget| needed > budget)
     }
 }

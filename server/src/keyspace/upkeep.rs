@@ -7,6 +7,7 @@ pub mod expiry;
 pub mod flush;
 mod history;
 pub mod housekeeping;
+pub mod reserve;
 mod resident;
 pub mod room;
 mod starvation;
@@ -31,6 +32,7 @@ pub struct Upkeep {
     cache: Arc<Cache>,
     pub compactions: compaction::Compactions,
     pub evictions: eviction::Evictions,
+    reserve: reserve::Reserve,
     buffers_cut_at: Mutex<UnixMillis>,
     /// Notified when an entry will expire soon.
     expiry_due: Notify,
@@ -44,7 +46,7 @@ impl Upkeep {
         tracking: Arc<Tracking>,
         cache: Arc<Cache>,
     ) -> Upkeep {
-        let (compactions, evictions, buffers_cut_at, expiry_due) = Default::default();
-        Upkeep { core, clients, pubsub, tracking, cache, compactions, evictions, buffers_cut_at, expiry_due }
+        let (compactions, evictions, reserve, buffers_cut_at, expiry_due) = Default::default();
+        Upkeep { core, clients, pubsub, tracking, cache, compactions, evictions, reserve, buffers_cut_at, expiry_due }
     }
 }

@@ -7,6 +7,7 @@
 //! | `health` | whether the disk takes the log, and what that means for writes |
 //! | `slots` | which records a slot adds, as owner and as replica |
 //! | `acks` | the syncs of replicas |
+//! | [`uses`] | finds the keys that the log's commands need |
 //! | [`replay`] | applies the log to the slots of a snapshot |
 //!
 //! **Invariant.** *The snapshot and the log give each slot its content at one
@@ -27,6 +28,7 @@ mod buffer;
 mod health;
 pub mod replay;
 mod slots;
+pub mod uses;
 mod writer;
 
 use std::io;

@@ -13,7 +13,6 @@ use super::replica::Source;
 use super::replica_state::{ApplyError, Entries, Event, SlotRole, Upstream};
 use super::slot_log::SlotLog;
 use super::{Host, Replication};
-use crate::base::budget;
 use crate::base::guards::Guard;
 
 impl From<forebay_store::Malformed> for ApplyError {
@@ -62,7 +61,6 @@ impl Replication {
                     None => keyspace.install_shared(&key, &bytes.slice_ref(entry))?,
                 }
                 log.received(&key);
-                budget::note_transfer();
             }
             Record::End { position, .. } => {
                 let is_there = *log.stream_position() == *position;

@@ -157,7 +157,6 @@ pub struct MemoryPressure {
 }
 
 impl MemoryPressure {
-    const SCOPES: [EvictionScope; 3] = [EvictionScope::Loaded, EvictionScope::Expendable, EvictionScope::All];
     const SCOPE_BITS: u32 = 2;
     /// The number in the place of a slot has 14 bits.
     const MOST_KIB: u64 = (1 << 11) - 1;
@@ -168,7 +167,7 @@ impl MemoryPressure {
     }
 
     fn from_bits(bits: u16) -> Option<MemoryPressure> {
-        let scope = *Self::SCOPES.get(usize::from(bits & ((1 << Self::SCOPE_BITS) - 1)))?;
+        let scope = *EvictionScope::ALL.get(usize::from(bits & ((1 << Self::SCOPE_BITS) - 1)))?;
         let bytes = u64::from(bits >> Self::SCOPE_BITS) * 1024;
         (bytes > 0).then_some(MemoryPressure { bytes, scope })
     }

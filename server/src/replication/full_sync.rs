@@ -21,7 +21,6 @@ use super::outbox::Shared;
 use super::peer::Peer;
 use super::slot_log::{Replica, SlotLog, Stage};
 use super::{Host, Replication};
-use crate::base::budget;
 
 /// The number of slots that are sent to a peer in turns, so that a large slot does not delay the
 /// other slots.
@@ -132,7 +131,6 @@ impl<'p> FullSyncs<'p> {
         let (buffer, mut parts, mut entries) = (&mut self.buffer, Vec::new(), 0);
         buffer.clear();
         let next = keyspace.visit_slot(slot, cursor, &mut |stored| {
-            budget::note_transfer();
             if is_huge(&stored) {
                 huge.push((stored.db(), stored.key().to_vec()));
                 return false;

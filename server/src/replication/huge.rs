@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 
 use super::effect::Record;
 use super::{Host, Replication};
+use crate::base::pieces;
 use crate::base::pieces::{LONGEST_WAIT, Piece};
-use crate::base::{budget, pieces};
 
 /// A value that waits for its gap.
 pub(super) struct OutgoingValue {
@@ -28,24 +28,16 @@ pub(super) struct OutgoingValue {
 }
 
 /// The value whose pieces a stream is receiving.
-pub(super) struct IncomingValue<'r> {
+pub(super) struct IncomingValue {
     slot: u16,
     /// `None` once the slot has stopped taking this stream's records. Another stream may be sending
     /// the value again.
-    entry: Option<ArrivingEntry>,
-    superseded: Superseded<'r>,
-}
-
-/// Leaves an old value out of the memory that causes evictions, until this is dropped.
-pub(super) struct Superseded<'r> {
-    bytes: u64,
-    total: &'r AtomicU64,
+    pub(super) entry: Option<ArrivingEntry>,
 }
 
 /// Strings are shared with the outbox, so they need no pieces.
 pub(super) fn is_huge(entry: &VisitedEntry<'_>) -> bool {
-    entry.object_type().is_some_and(|it| it != ObjectType::String)
-        && entry.allocated(LentEntry::SAMPLES) >= LentEntry::HUGE
+    entry.object_type().is_some_and(|it| it != ObjectType::String) && entry.allocated() >= LentEntry::HUGE
 }
 
 impl OutgoingValue {
@@ -86,29 +78,28 @@ impl Replication {
     }
 
     /// Adds a piece to the value that is arriving in a stream, or begins one.
-    pub(super) fn take_piece<'r>(
-        &'r self,
+    pub(super) fn take_piece(
+        &self,
         host: &dyn Host,
         stream: u64,
-        arrival: &mut Option<IncomingValue<'r>>,
+        arrival: &mut Option<IncomingValue>,
         key: &Key<'_>,
         piece: &[u8],
     ) -> Result<(), Malformed> {
-        budget::note_transfer();
         match arrival {
             Some(IncomingValue { entry: Some(entry), .. }) => entry.add(host.store(), piece)?,
             Some(_) => {}
             None => {
-                let superseded = self.supersede(host, stream, key);
+                self.supersede(host, stream, key);
                 let entry = Some(ArrivingEntry::begin(host.store(), piece)?);
-                *arrival = Some(IncomingValue { slot: key.slot(), entry, superseded });
+                *arrival = Some(IncomingValue { slot: key.slot(), entry });
             }
         }
         Ok(())
     }
 
     /// Frees the pieces so far if the replica will refuse the value.
-    pub(super) fn review(&self, stream: u64, arrival: &mut IncomingValue<'_>) {
+    pub(super) fn review(&self, stream: u64, arrival: &mut IncomingValue) {
         let state = *self.log(arrival.slot).lock().state();
         if !(state.is_receiving() && state.takes(stream)) {
             arrival.entry = None;
@@ -116,27 +107,11 @@ impl Replication {
     }
 
     /// Makes room for a new value. A replica that can be promoted must keep the old one meanwhile.
-    fn supersede(&self, host: &dyn Host, stream: u64, key: &Key<'_>) -> Superseded<'_> {
+    fn supersede(&self, host: &dyn Host, stream: u64, key: &Key<'_>) {
         let mut keyspace = host.store().lock(key.slot(), host.now());
         let log = self.log(key.slot()).lock();
         if !log.is_in_sync && log.state().is_receiving() && log.state().takes(stream) {
             keyspace.uninstall(key);
         }
-        let bytes = keyspace.peek(key).map_or(0, |old| old.memory_usage(Some(LentEntry::SAMPLES)) as u64);
-        self.superseded_bytes.fetch_add(bytes, Relaxed);
-        Superseded { bytes, total: &self.superseded_bytes }
-    }
-}
-
-impl<'r> IncomingValue<'r> {
-    /// The caller frees the old value before it drops the second part.
-    pub(super) fn into_parts(self) -> (Option<ArrivingEntry>, Superseded<'r>) {
-        (self.entry, self.superseded)
-    }
-}
-
-impl Drop for Superseded<'_> {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes, Relaxed);
     }
 }

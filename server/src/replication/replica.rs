@@ -26,7 +26,7 @@ use super::read_leases::{LeaseHolder, ReplicaReads};
 use super::replica_state::{ApplyError, Event};
 use super::slot_log::SlotLog;
 use super::{EffectStream, Host, Replication};
-use crate::base::{budget, stall};
+use crate::base::stall;
 
 /// The longest time that a replica waits for the cluster state that the sender has already applied.
 /// After that the stream ends, and the owner opens a new one.
@@ -81,7 +81,7 @@ struct Follower<'s> {
     source: Source<'s>,
     holder: LeaseHolder<'s>,
     /// The huge value whose pieces are arriving.
-    arrival: Option<IncomingValue<'s>>,
+    arrival: Option<IncomingValue>,
     pacing: Pacing,
     disk_acks: DiskAcks,
     /// The count of the numbered records so far, which acknowledgements report.
@@ -153,11 +153,12 @@ impl<'s> Follower<'s> {
         if let Some(db) = record.unknown_db(&|db| host.store().has_database(db)) {
             return Err(PeerStreamError::Databases { db, here: host.store().databases() });
         }
-        while matches!(record, Record::Entry { .. } | Record::Piece { .. })
-            && host.awaits_memory(self.arrival.is_some())
-        {
-            budget::note_transfer();
+        while host.awaits_memory() {
+            inline::yield_to_runtime().await;
             tokio::time::sleep(APPLY_RETRY_INTERVAL).await;
+        }
+        if matches!(record, Record::Entry { .. } | Record::Continue { .. }) {
+            host.note_sync();
         }
         if let Record::Piece { slot, db, key, piece } = *record {
             let key = host.store().key(db, slot, key);
@@ -296,10 +297,9 @@ impl Replication {
         mut keyspace: Keyspace<'_>,
         source: &Source<'_>,
         (number, record, bytes): (u64, &Record<'_>, &Bytes),
-        arrival: &mut Option<IncomingValue<'_>>,
+        arrival: &mut Option<IncomingValue>,
     ) -> Result<SmallVec<ReplicaReply, 1>, PeerStreamError> {
-        let (arrived, superseded) = arrival.take().map(IncomingValue::into_parts).unzip();
-        let mut arrived = arrived.flatten();
+        let mut arrived = arrival.take().and_then(|arrival| arrival.entry);
         let (Source { from, stream, lane, .. }, records) = (*source, records_of_slots(record));
         // Checked under the locks: if a newer stream begins after this check, its records of the
         // slots are applied after this record.
@@ -354,7 +354,7 @@ impl Replication {
         let garbage = std::mem::take(keyspace.garbage());
         drop(keyspace);
         // Waking the thread that frees garbage takes longer than freeing a few entries.
-        if garbage.is_worth_a_thread() && superseded.is_none() {
+        if garbage.is_worth_a_thread() {
             host.reclaim(garbage);
         }
         Ok(replies)

@@ -14,7 +14,7 @@ use super::turns::{EntryReceiver, Turn};
 use super::{Writes, fields};
 use crate::base::error::CommandError;
 use crate::cache::freshness::fill;
-use crate::keyspace::upkeep::room::make_room;
+use crate::keyspace::upkeep::room::make_room_for_load;
 use crate::replication::Recorded;
 
 /// A change of one key, to be made at the origin and in the cache.
@@ -148,7 +148,7 @@ async fn store(
         }
     }
     let (key, now) = (writes.core.key_in_db0(&change.key), writes.core.clock.unix_millis());
-    let room = make_room(&writes.upkeep, now);
+    let room = make_room_for_load(&writes.upkeep, now);
     let mut keyspace = writes.core.store.lock(key.slot(), now);
     let is_untouched = keyspace.end_load(&key, &fence) == FillOutcome::Stored;
     if !writes.core.roles.get(key.slot()).owns() {

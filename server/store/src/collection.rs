@@ -129,22 +129,22 @@ impl LargeCollection {
     pub(crate) fn duplicate(&self) -> LargeCollection {
         match self {
             LargeCollection::Hash(hash) => LargeCollection::Hash(hash.duplicate()),
-            LargeCollection::List(chunks) => LargeCollection::List(chunks.clone()),
+            LargeCollection::List(chunks) => LargeCollection::List(chunks.duplicate()),
             LargeCollection::Set(table) => LargeCollection::Set(table.duplicate()),
             LargeCollection::SortedSet(members) => LargeCollection::SortedSet(members.duplicate()),
             LargeCollection::Stream(stream) => LargeCollection::Stream(stream.clone()),
         }
     }
 
-    /// Allocated bytes, including those of the [`LargeObject`]. They are estimated from `samples`
-    /// elements. With `None`, all elements are counted.
-    pub(crate) fn allocated(&self, samples: Option<usize>) -> usize {
+    /// Allocated bytes, including those of the [`LargeObject`].
+    #[inline]
+    pub(crate) fn allocated(&self) -> usize {
         let elements = match self {
-            LargeCollection::Hash(hash) => hash.allocated(samples),
-            LargeCollection::Set(table) => table.allocated(samples),
-            LargeCollection::List(chunks) => chunks.allocated(samples),
-            LargeCollection::SortedSet(members) => members.allocated(samples),
-            LargeCollection::Stream(stream) => stream.allocated(samples),
+            LargeCollection::Hash(hash) => hash.allocated(),
+            LargeCollection::Set(table) => table.allocated(),
+            LargeCollection::List(chunks) => chunks.allocated(),
+            LargeCollection::SortedSet(members) => members.allocated(),
+            LargeCollection::Stream(stream) => stream.allocated(),
         };
         allocated_size(size_of::<LargeObject>()) + elements
     }

@@ -21,7 +21,9 @@ pub struct StoreCounters {
     pub expired_fields: u64,
     /// Entries evicted to free memory.
     pub evicted: u64,
-    /// The evicted keys that had no deadline, and were not loaded from the origin.
+    /// The evicted entries that were not loaded from the origin.
+    pub evicted_of_clients: u64,
+    /// The evicted keys that had no deadline.
     pub evicted_persistent: u64,
     /// Changes of keys by clients. A key that was changed twice counts twice.
     /// [`Store::reset_counters`](crate::Store::reset_counters) does not reset this counter.
@@ -44,6 +46,7 @@ impl AddAssign for StoreCounters {
         self.expired += other.expired;
         self.expired_fields += other.expired_fields;
         self.evicted += other.evicted;
+        self.evicted_of_clients += other.evicted_of_clients;
         self.evicted_persistent += other.evicted_persistent;
         self.changes += other.changes;
         self.fills += other.fills;

@@ -126,9 +126,11 @@ struct Statistics {
     /// its deadline. [`NEVER`] if no entry has had a deadline since the last visit.
     next_death: Box<[UnixMillis]>,
     counts: EntryCounts,
-    /// For each slot, the counts of the entries that are absent or expendable. With them, a
+    /// For each slot, the counts of the entries that are not persistent keys. With them, a
     /// slot is emptied without visiting its entries. Empty until there is such an entry.
     special: Vec<EntryCounts>,
+    /// For each slot, the bytes of its clients' keys.
+    key_bytes: Box<[isize]>,
     /// Set during a snapshot, unless the database was created after its beginning.
     unsaved: Option<Unsaved>,
 }
@@ -155,6 +157,7 @@ impl Database {
                 next_death: vec![NEVER; slots].into_boxed_slice(),
                 counts: EntryCounts::default(),
                 special: Vec::new(),
+                key_bytes: vec![0; slots].into_boxed_slice(),
                 unsaved: None,
             }),
         }
@@ -167,21 +170,26 @@ impl Database {
     /// The number of the slot's entries in a scope.
     #[inline]
     pub(crate) fn evictable(&self, slot: usize, scope: EvictionScope) -> usize {
+        let special = |scope| self.statistics.special.get(slot).map_or(0, |special| special.entries.within(scope));
         match scope {
-            EvictionScope::All => self.table(slot).len(),
-            scope => self.statistics.special.get(slot).map_or(0, |special| special.entries.within(scope)),
+            EvictionScope::Keys => self.table(slot).len() - special(EvictionScope::Loaded),
+            scope => special(scope),
         }
     }
 
-    /// About the bytes of the slot's expendable entries.
-    pub(crate) fn expendable_bytes(&self, slot: usize) -> usize {
-        self.statistics.special.get(slot).map_or(0, |special| special.entries.expendable_bytes.max(0) as usize)
+    /// The bytes of the slot's entries in a scope.
+    pub(crate) fn bytes(&self, slot: usize, scope: EvictionScope) -> isize {
+        match scope {
+            EvictionScope::Keys => self.statistics.key_bytes[slot],
+            scope => self.statistics.special.get(slot).map_or(0, |special| special.entries.bytes_within(scope)),
+        }
     }
 
-    /// Prefetches the slot's table, and the statistics that change with an expendable entry.
+    /// Prefetches the slot's table, and the statistics that change with an entry.
     #[inline]
     pub(crate) fn prefetch_slot(&self, slot: usize) {
         fetch_line(self.table(slot));
+        fetch_line(&self.statistics.key_bytes[slot]);
         if let Some(special) = self.statistics.special.get(slot) {
             prefetch_value(special);
             fetch_line(&self.statistics.next_death[slot]);
@@ -234,22 +242,30 @@ impl Database {
 
     /// Updates the counts after an entry has changed.
     pub(crate) fn recount(&mut self, slot: usize, before: &CountedEntry, after: &CountedEntry) {
-        self.statistics.count(slot, before, EntryCounts::subtract);
-        self.statistics.count(slot, after, EntryCounts::add);
+        self.statistics.subtract(slot, before);
+        self.statistics.add(slot, after);
+    }
+
+    /// As [`Self::recount`], for a persistent key of which only the size has changed.
+    #[inline]
+    pub(crate) fn count_growth(&mut self, slot: usize, bytes: isize) {
+        self.statistics.key_bytes[slot] += bytes;
+        self.statistics.counts.entries.key_bytes += bytes;
     }
 
     /// Adds an entry, whose key must not exist.
     pub(crate) fn insert(&mut self, slot: usize, hash: u64, entry: Entry, seed: HashSeed) {
-        self.statistics.count(slot, &CountedEntry::of(&entry), EntryCounts::add);
+        self.statistics.add(slot, &CountedEntry::of(&entry));
         self.tables[slot].0.insert(hash, entry, |other| seed.hash(other.key()));
     }
 
     /// Removes all entries of a slot, and returns them.
     pub(crate) fn clear(&mut self, slot: usize) -> Table<Entry> {
         let cleared = std::mem::replace(&mut self.tables[slot].0, Table::new());
-        let Statistics { next_death, counts, special, .. } = &mut *self.statistics;
+        let Statistics { next_death, counts, special, key_bytes, .. } = &mut *self.statistics;
         let special = special.get_mut(slot).map(std::mem::take).unwrap_or_default();
-        counts.entries -= Evictable { all: cleared.len(), ..special.entries };
+        counts.entries -=
+            Evictable { all: cleared.len(), key_bytes: std::mem::take(&mut key_bytes[slot]), ..special.entries };
         counts.keys -= cleared.len() - special.entries.all + special.keys;
         counts.volatile_keys -= special.volatile_keys;
         counts.deadlines -= special.deadlines;
@@ -259,24 +275,30 @@ impl Database {
 
     pub(crate) fn remove(&mut self, slot: usize, place: RecordPlace) -> Entry {
         let entry = self.tables[slot].0.remove(place).expect(PLACE_IS_VALID);
-        self.statistics.count(slot, &CountedEntry::of(&entry), EntryCounts::subtract);
+        self.statistics.subtract(slot, &CountedEntry::of(&entry));
         entry
     }
 }
 
 impl Statistics {
-    /// Adds or subtracts an entry.
+    #[inline]
+    fn add(&mut self, slot: usize, entry: &CountedEntry) {
+        self.key_bytes[slot] += entry.counts.key_bytes;
+        self.count(slot, entry, EntryCounts::add);
+    }
+
+    #[inline]
+    fn subtract(&mut self, slot: usize, entry: &CountedEntry) {
+        self.key_bytes[slot] -= entry.counts.key_bytes;
+        self.count(slot, entry, EntryCounts::subtract);
+    }
+
     #[inline]
     fn count(&mut self, slot: usize, entry: &CountedEntry, change: impl Fn(&mut EntryCounts, &CountedEntry)) {
         change(&mut self.counts, entry);
-        if entry.is_absent || entry.counts.expendable > 0 {
+        if entry.is_absent || entry.counts.loaded + entry.counts.volatile > 0 {
             self.special.resize(self.next_death.len(), EntryCounts::default());
-            let special = &mut self.special[slot];
-            change(special, entry);
-            if special.entries.expendable == 0 {
-                // A compaction may have changed weights. The rest of the sum is that error.
-                self.counts.entries.expendable_bytes -= std::mem::take(&mut special.entries.expendable_bytes);
-            }
+            change(&mut self.special[slot], entry);
         }
     }
 }

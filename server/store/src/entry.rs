@@ -74,6 +74,22 @@ pub struct FillInfo {
     pub refresh_at: Option<UnixMillis>,
 }
 
+/// The result of [`Entry::size`]. Equal results stand for equal numbers of bytes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct EntrySize {
+    head: Head,
+    /// The allocated bytes, or 0 if they follow from `head`.
+    long: usize,
+}
+
+impl EntrySize {
+    pub(crate) fn allocated(self) -> usize {
+        let EntrySize { head, long } = self;
+        let short = Shape { flags: head.flags(), key_len: head.short_key_len(), value_len: head.short_value_len() };
+        if long == 0 { short.allocated() } else { long }
+    }
+}
+
 /// An owned entry, of the size of a pointer.
 pub(crate) struct Entry {
     start: NonNull<u8>,
@@ -295,30 +311,32 @@ impl Entry {
         due
     }
 
-    /// Allocated bytes of the entry and its object. The size of a large collection is estimated
-    /// from `samples` elements. With `None`, all elements are counted.
-    pub(crate) fn allocated(&self, samples: Option<usize>) -> usize {
-        let object = match self.value() {
+    /// Allocated bytes of the entry and its object, in constant time. Neither a read nor a compaction
+    /// changes the number, because the store's totals are sums of it ([`crate::totals`]).
+    #[inline]
+    pub(crate) fn allocated(&self) -> usize {
+        let object = if self.head().kind().is_object() { self.allocated_for_object() } else { 0 };
+        self.shape().allocated() + object
+    }
+
+    #[inline(never)]
+    fn allocated_for_object(&self) -> usize {
+        match self.value() {
             ValueView::Big(string) => string.allocated(),
-            ValueView::Collection(CollectionView::Large(collection)) => collection.allocated(samples),
+            ValueView::Collection(CollectionView::Large(collection)) => collection.allocated(),
             ValueView::Absent
             | ValueView::Integer(_)
             | ValueView::Short { .. }
             | ValueView::Collection(CollectionView::Compact(..)) => 0,
-        };
-        self.shape().allocated() + object
+        }
     }
 
-    /// About as many bytes as [`Self::allocated`], in constant time. Reads do not change it.
+    /// Stands for [`Self::allocated`], and is quicker to take and to compare.
     #[inline]
-    pub(crate) fn weight(&self) -> usize {
-        if !self.head().kind().is_object() {
-            return self.shape().allocated();
-        }
-        match self.value() {
-            ValueView::Big(string) => self.shape().allocated() + string.stored_len(),
-            _ => self.allocated(Some(1)),
-        }
+    pub(crate) fn size(&self) -> EntrySize {
+        let head = self.head();
+        let is_short = !head.has(LONG_KEY | LONG_VALUE) && !head.kind().is_object();
+        EntrySize { head, long: if is_short { 0 } else { self.allocated() } }
     }
 
     /// The version of a large collection, which changes with it. `None` for other values.

@@ -107,7 +107,7 @@ impl<'a> ValueRef<'a> {
     pub fn content_bytes(&self, elements: usize) -> usize {
         match self {
             ValueRef::String(string) => return string.len(),
-            ValueRef::Stream(stream) => return stream.allocated(Some(elements)),
+            ValueRef::Stream(stream) => return stream.allocated(),
             _ => {}
         }
         let (mut left, mut bytes) = (elements, 0);
@@ -207,10 +207,8 @@ impl<'a> EntryRef<'a> {
         self.settings.policy().frequency(self.entry.access(), &context)
     }
 
-    /// Allocated bytes of the entry and its value, and the entry's share of the index. The size of
-    /// a large collection is estimated from `samples` elements. With `None`, all elements are
-    /// counted.
-    pub fn memory_usage(&self, samples: Option<usize>) -> usize {
-        self.entry.allocated(samples) + self.index_share
+    /// Allocated bytes of the entry and its value, and the entry's share of the index.
+    pub fn memory_usage(&self) -> usize {
+        self.entry.allocated() + self.index_share
     }
 }

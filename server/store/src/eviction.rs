@@ -30,7 +30,6 @@ mod scope;
 mod sweep;
 mod trial;
 mod ttl;
-mod weights;
 
 use std::fmt;
 use std::str::FromStr;
@@ -146,36 +145,34 @@ macro_rules! with_algorithm {
     };
 }
 
-/// An eviction policy: an algorithm, and the [`EvictionScope`] to which it applies. The description
-/// of each policy names the entry that is evicted first.
+/// An eviction policy: an algorithm, and the [`EvictionScope`] of clients' keys to which it applies.
+/// Every policy also applies to the loaded entries. Each description names the key that is evicted first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EvictionPolicy {
-    /// The least recently used loaded entry. No client's key is evicted. If memory is short even
-    /// so, commands that may need more of it fail.
+    /// No key: commands that may need more memory fail. Loaded entries go by their last use.
     NoEviction,
-    /// The least recently used entry of all.
+    /// The least recently used key.
     AllKeysLru,
-    /// The least recently used expendable entry.
+    /// The least recently used key with a deadline.
     VolatileLru,
-    /// The least frequently used entry of all.
+    /// The least frequently used key.
     AllKeysLfu,
-    /// The least frequently used expendable entry.
+    /// The least frequently used key with a deadline.
     VolatileLfu,
-    /// Any entry.
+    /// Any key.
     AllKeysRandom,
-    /// Any expendable entry.
+    /// Any key with a deadline.
     VolatileRandom,
-    /// A loaded entry without a deadline, or else the entry with the nearest deadline.
+    /// The key with the nearest deadline.
     VolatileTtl,
-    /// The entry that was created first.
+    /// The key that was created first.
     AllKeysFifo,
     /// The least frequently or the least recently used entry. The store simulates both rules on a
     /// sample of the keys, and applies the rule that has had more hits lately. Persistent keys are
-    /// spared while there are enough others ([`crate::Store::eviction_scope`]).
+    /// spared while there are enough others ([`crate::Store::key_scope`]).
     AllKeysLrfu,
-    /// As [`Self::AllKeysLrfu`], among the loaded entries. When none is left, among the keys with a
-    /// deadline.
+    /// As [`Self::AllKeysLrfu`], among the keys with a deadline.
     #[default]
     VolatileLrfu,
 }
@@ -213,20 +210,20 @@ impl EvictionPolicy {
         }
     }
 
-    /// All entries that the policy may ever evict.
-    pub fn scope(self) -> EvictionScope {
+    /// All keys of clients that the policy may ever evict.
+    pub fn key_scope(self) -> Option<EvictionScope> {
         match self {
-            EvictionPolicy::NoEviction => EvictionScope::Loaded,
+            EvictionPolicy::NoEviction => None,
             EvictionPolicy::VolatileLru
             | EvictionPolicy::VolatileLfu
             | EvictionPolicy::VolatileRandom
             | EvictionPolicy::VolatileTtl
-            | EvictionPolicy::VolatileLrfu => EvictionScope::Expendable,
+            | EvictionPolicy::VolatileLrfu => Some(EvictionScope::Volatile),
             EvictionPolicy::AllKeysLru
             | EvictionPolicy::AllKeysLfu
             | EvictionPolicy::AllKeysRandom
             | EvictionPolicy::AllKeysFifo
-            | EvictionPolicy::AllKeysLrfu => EvictionScope::All,
+            | EvictionPolicy::AllKeysLrfu => Some(EvictionScope::Keys),
         }
     }
 
@@ -253,7 +250,7 @@ impl EvictionPolicy {
     #[inline]
     pub(crate) fn score(self, entry: &Entry, context: &AccessContext<'_>) -> u64 {
         let score = with_algorithm!(self, score(entry.access(), entry.deadline(), context));
-        with_algorithm!(self, for_size(score, entry.allocated(Some(1))))
+        with_algorithm!(self, for_size(score, entry.allocated()))
     }
 
     fn ghost_uses(self, access: u32, context: &AccessContext<'_>) -> u8 {

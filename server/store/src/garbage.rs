@@ -40,7 +40,7 @@ impl RemovedValues {
     #[cold]
     fn is_heavy(&self) -> bool {
         self.removed.iter().any(|removed| match removed {
-            Removed::Entry(entry) => entry.allocated(Some(1)) >= HEAVY,
+            Removed::Entry(entry) => entry.allocated() >= HEAVY,
             Removed::Database(_) => true,
             Removed::Slot(table) => table.len() >= MANY,
         })

@@ -59,6 +59,7 @@ mod store;
 mod stream;
 mod string;
 mod table;
+mod totals;
 mod varint;
 mod walk;
 mod watch;

@@ -4,7 +4,7 @@ use std::cell::{Cell, UnsafeCell};
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::RawMutex;
@@ -62,7 +62,6 @@ unsafe impl Sync for ShardCell where Shard: Send {}
 struct PublishedStats {
     /// The number of entries in each [`EvictionScope`].
     entries: [AtomicUsize; 3],
-    expendable_bytes: AtomicIsize,
     next_death: AtomicI64,
     due: AtomicUsize,
     /// How often a thread had to wait for the lock.
@@ -106,17 +105,12 @@ impl ShardCell {
 
     /// The number of entries of any kind, as in [`ShardStats`].
     pub(crate) fn entries(&self) -> usize {
-        self.evictable(EvictionScope::All)
+        self.evictable(EvictionScope::Loaded) + self.evictable(EvictionScope::Keys)
     }
 
     /// The number of entries in a scope.
     pub(crate) fn evictable(&self, scope: EvictionScope) -> usize {
         self.published.entries[scope as usize].load(Relaxed)
-    }
-
-    /// About how many bytes the expendable entries have.
-    pub(crate) fn expendable_bytes(&self) -> u64 {
-        self.published.expendable_bytes.load(Relaxed).max(0) as u64
     }
 
     /// As [`ShardStats::next_death`].
@@ -178,7 +172,6 @@ impl PublishedStats {
     fn new() -> Self {
         PublishedStats {
             entries: Default::default(),
-            expendable_bytes: AtomicIsize::new(0),
             next_death: AtomicI64::new(NEVER),
             due: AtomicUsize::new(0),
             conflicts: AtomicU64::new(0),
@@ -188,10 +181,9 @@ impl PublishedStats {
     /// Not inlined, because the statistics have seldom changed when a lock is released.
     #[inline(never)]
     fn store(&self, stats: ShardStats) {
-        for scope in [EvictionScope::Loaded, EvictionScope::Expendable, EvictionScope::All] {
+        for scope in EvictionScope::ALL {
             self.entries[scope as usize].store(stats.entries.within(scope), Relaxed);
         }
-        self.expendable_bytes.store(stats.entries.expendable_bytes, Relaxed);
         self.next_death.store(stats.next_death, Relaxed);
         self.due.store(stats.due, Relaxed);
     }
@@ -390,10 +382,9 @@ mod tests {
     const SHARDS: usize = 8;
 
     fn cells() -> Box<[ShardCell]> {
-        let seed = HashSeed::new(0);
-        (0..SHARDS)
-            .map(|number| ShardCell::new(Shard::new(number, Placement::new(SHARDS), 1, seed, Default::default())))
-            .collect()
+        let (placement, seed) = (Placement::new(SHARDS), HashSeed::new(0));
+        let shard = |number| Shard::new(number, placement, 1, seed, Default::default(), Default::default());
+        (0..SHARDS).map(shard).map(ShardCell::new).collect()
     }
 
     proptest! {

@@ -45,6 +45,16 @@ pub enum SetMember<'a> {
 }
 
 impl<'a> SetMember<'a> {
+    /// The form in which equal members compare equal. The same integer can be a number in one set, and
+    /// text in another.
+    #[inline]
+    pub fn canonical(self) -> Self {
+        match self {
+            SetMember::Bytes(bytes) => crate::parse_integer(bytes).map_or(self, SetMember::Integer),
+            SetMember::Integer(_) => self,
+        }
+    }
+
     /// The member's bytes. The text of a number is written to `scratch`.
     #[inline]
     pub fn as_bytes<'s>(&self, scratch: &'s mut itoa::Buffer) -> &'s [u8]

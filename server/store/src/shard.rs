@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::UnixMillis;
 use crate::counters::StoreCounters;
 use crate::database::{CountedEntry, Database, Databases, EntryCounts, INTERNAL_DB, NEVER, PLACE_IS_VALID};
-use crate::entry::Entry;
+use crate::entry::{Entry, EntrySize};
 use crate::eviction::{ClockSweep, Evictable, EvictionScope, Trial};
 use crate::expiry::SlotPass;
 use crate::flush_marks::FlushMarks;
@@ -16,6 +16,7 @@ use crate::loads::Loads;
 use crate::placement::Placement;
 use crate::snapshot::SnapshotState;
 use crate::table::{RecordPlace, Table};
+use crate::totals::{PartOfTotals, Totals};
 use crate::watch::Watch;
 use crate::watched_keys::WatchedKeys;
 
@@ -34,6 +35,7 @@ pub(crate) struct Shard {
     pub(crate) databases: Databases,
     pub(crate) counters: StoreCounters,
     stats: ShardStats,
+    totals: PartOfTotals,
     pub(crate) snapshot: SnapshotState,
     pub(crate) loads: Loads,
     pub(crate) trial: Option<Box<Trial>>,
@@ -94,7 +96,14 @@ impl Shard {
     pub(crate) const END_OF_READ_FIELDS: usize =
         std::mem::offset_of!(Shard, counters) + std::mem::offset_of!(StoreCounters, hits) + size_of::<u64>();
 
-    pub(crate) fn new(number: usize, placement: Placement, databases: u16, seed: HashSeed, watch: Arc<Watch>) -> Self {
+    pub(crate) fn new(
+        number: usize,
+        placement: Placement,
+        databases: u16,
+        seed: HashSeed,
+        watch: Arc<Watch>,
+        totals: Arc<Totals>,
+    ) -> Self {
         Shard {
             placement,
             stats_changed: false,
@@ -103,6 +112,7 @@ impl Shard {
             trial: None,
             counters: StoreCounters::default(),
             stats: ShardStats { entries: Evictable::default(), next_death: NEVER, due: 0 },
+            totals: PartOfTotals::new(totals),
             snapshot: SnapshotState::default(),
             loads: Loads::new(),
             sweep: None,
@@ -278,8 +288,8 @@ impl Shard {
     /// Calls `change` with the key's live entry and `given`, to change the value. Returns `given`
     /// if there is no live entry.
     ///
-    /// `change` must not add a deadline or a fill, or make the entry absent. So the counts of a
-    /// persistent entry stay the same.
+    /// `change` must not add a deadline or a fill, or make the entry absent. So only the size of a
+    /// persistent entry can change.
     #[inline]
     pub(crate) fn edit_live<G, R>(
         &mut self,
@@ -292,15 +302,37 @@ impl Shard {
         let Some(entry) = self.live_entry(key, now) else {
             return Err(given);
         };
-        let before = (EvictionScope::of(entry) != EvictionScope::All).then(|| CountedEntry::of(entry));
+        let size = entry.size();
+        let before = (EvictionScope::of(entry) != EvictionScope::Keys).then(|| CountedEntry::of(entry));
         let result = change(entry, given);
         if let Some(before) = before {
             let after = CountedEntry::of(entry);
             if before != after {
                 self.note_change(key, &before, &after);
             }
+        } else {
+            let after = entry.size();
+            self.note_size(key, size, after);
         }
         Ok(result)
+    }
+
+    /// Must be called after a change of a persistent key that has bypassed [`Self::change`].
+    #[inline]
+    pub(crate) fn note_size(&mut self, key: &Key<'_>, before: EntrySize, after: EntrySize) {
+        if before != after {
+            self.count_growth(key, after.allocated() as isize - before.allocated() as isize);
+        }
+    }
+
+    #[inline(never)]
+    fn count_growth(&mut self, key: &Key<'_>, bytes: isize) {
+        let slot = self.index_of(key);
+        self.databases.get_mut(key.db()).expect("an entry's database is there").count_growth(slot, bytes);
+        if key.db() != INTERNAL_DB {
+            self.stats.entries.key_bytes += bytes;
+            self.totals.follow_in(EvictionScope::Keys, self.stats.entries.key_bytes);
+        }
     }
 
     /// Records a client's change of the key, and makes the key's loads in progress invalid. Must be
@@ -357,6 +389,7 @@ impl Shard {
             self.hand_database_to_snapshot(db);
             if let Some(database) = self.databases.take(db) {
                 self.stats_mut().entries -= database.counts().entries;
+                self.totals.follow(&self.stats.entries);
                 garbage.add_database(database);
             }
         }
@@ -462,10 +495,11 @@ impl Shard {
         let before = database.counts().entries;
         let result = change(database);
         let after = database.counts().entries;
-        if db != INTERNAL_DB && before != after {
-            let totals = &mut self.stats_mut().entries;
-            *totals += after;
-            *totals -= before;
+        if db != INTERNAL_DB {
+            let counts = &mut self.stats_mut().entries;
+            *counts += after;
+            *counts -= before;
+            self.totals.follow(&self.stats.entries);
         }
         result
     }

@@ -89,16 +89,6 @@ impl Store {
         (snapshot, at_once())
     }
 
-    /// About the bytes that a snapshot under way holds, and will free soon.
-    pub fn snapshot_bytes(&self) -> usize {
-        self.backlog.total()
-    }
-
-    /// True while a snapshot may hold entries of slots that were emptied. It reads these first.
-    pub fn snapshot_holds_dropped(&self) -> bool {
-        self.backlog.has_dropped()
-    }
-
     /// True while a [`LentEntry`](crate::LentEntry) exists.
     #[inline]
     pub fn has_lent(&self) -> bool {
@@ -155,7 +145,6 @@ impl Unlocked<'_> {
         let Unlocked { store, now, kept } = self;
         for kept in kept {
             match &kept {
-                Kept::Dropped { .. } => {}
                 Kept::Entry { db, slot, entry } => visit(SavedEntry { db: *db, slot: *slot, entry, store, now })?,
                 Kept::Table { db, slot, table } => {
                     let (table, progress) = &**table;

@@ -13,6 +13,7 @@ use crate::placement::{Placement, SLOTS};
 use crate::settings::StoreSettings;
 use crate::shard::Shard;
 use crate::snapshot::Backlog;
+use crate::totals::Totals;
 use crate::watch::{KeyWatcher, Watch};
 
 /// The configuration of a store.
@@ -42,6 +43,7 @@ pub struct Store {
     settings: StoreSettings,
     watch: Arc<Watch>,
     pub(crate) backlog: Arc<Backlog>,
+    pub(crate) totals: Arc<Totals>,
     /// Each [`LentEntry`](crate::LentEntry) has a reference to it.
     pub(crate) lent: Arc<()>,
 }
@@ -55,8 +57,10 @@ impl Store {
         let placement = Placement::new(config.shards);
         let seed = HashSeed::new(config.seed);
         let watch = Arc::new(Watch::default());
-        let cell = |number| ShardCell::new(Shard::new(number, placement, config.databases, seed, Arc::clone(&watch)));
-        let cells = (0..config.shards).map(cell).collect();
+        let totals = Arc::new(Totals::default());
+        let shard =
+            |number| Shard::new(number, placement, config.databases, seed, Arc::clone(&watch), Arc::clone(&totals));
+        let cells = (0..config.shards).map(shard).map(ShardCell::new).collect();
         Store {
             cells,
             placement,
@@ -65,6 +69,7 @@ impl Store {
             settings: StoreSettings::default(),
             watch,
             backlog: Arc::default(),
+            totals,
             lent: Arc::default(),
         }
     }

@@ -23,6 +23,9 @@ pub use group::{Consumer, ConsumerGroup, Delivery, SeenAt};
 pub use id::StreamId;
 pub use log::{EntryLog, Trim, TrimTo};
 
+/// The memory of all groups is estimated from the first ones, because each write counts it.
+const SAMPLED_GROUPS: usize = 16;
+
 /// A stream.
 #[derive(Clone, Default)]
 pub struct Stream {
@@ -50,9 +53,9 @@ impl Stream {
         Encoding::Stream
     }
 
-    /// About how many bytes the entries and groups take. Of the groups, `samples` are read.
-    pub(crate) fn allocated(&self, samples: Option<usize>) -> usize {
-        let read = samples.unwrap_or(usize::MAX).clamp(1, self.groups.len().max(1));
+    /// About how many bytes the entries and groups take.
+    pub(crate) fn allocated(&self) -> usize {
+        let read = self.groups.len().clamp(1, SAMPLED_GROUPS);
         let sampled: usize = self.groups.iter().take(read).map(|(name, group)| name.len() + group.allocated()).sum();
         size_of::<Stream>() + self.log.allocated() + sampled * self.groups.len() / read
     }

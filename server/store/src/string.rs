@@ -25,8 +25,8 @@ const COMPRESSION_MIN_SAVING: usize = 8;
 pub(crate) enum BigString {
     /// Owned by the store only, with room to grow.
     Unique(Vec<u8>),
-    /// Readers may share these bytes.
-    Shared(Bytes),
+    /// Readers may share these bytes. Their buffer has `spare` further ones.
+    Shared { bytes: Bytes, spare: u32 },
     /// Compressed by lz4, without a frame.
     Compressed { packed: Box<[u8]>, len: usize },
 }
@@ -35,7 +35,7 @@ impl BigString {
     fn len(&self) -> usize {
         match self {
             BigString::Unique(bytes) => bytes.len(),
-            BigString::Shared(bytes) => bytes.len(),
+            BigString::Shared { bytes, .. } => bytes.len(),
             BigString::Compressed { len, .. } => *len,
         }
     }
@@ -43,7 +43,7 @@ impl BigString {
     /// The bytes, if readers may share them.
     pub(crate) fn shared(&self) -> Option<Bytes> {
         match self {
-            BigString::Shared(bytes) => Some(bytes.clone()),
+            BigString::Shared { bytes, .. } => Some(bytes.clone()),
             BigString::Unique(_) | BigString::Compressed { .. } => None,
         }
     }
@@ -51,7 +51,7 @@ impl BigString {
     fn view(&self) -> StringView<'_> {
         match self {
             BigString::Unique(bytes) => StringView::Bytes(bytes),
-            BigString::Shared(bytes) => StringView::Shared(bytes.clone()),
+            BigString::Shared { bytes, .. } => StringView::Shared(bytes.clone()),
             BigString::Compressed { packed, len } => StringView::Unpacked(decompress(packed, *len)),
         }
     }
@@ -61,13 +61,13 @@ impl BigString {
     pub(crate) fn make_unique(&mut self) -> &mut Vec<u8> {
         let bytes = match self {
             BigString::Unique(bytes) => std::mem::take(bytes),
-            BigString::Shared(bytes) => Vec::from(std::mem::take(bytes)),
+            BigString::Shared { bytes, .. } => Vec::from(std::mem::take(bytes)),
             BigString::Compressed { packed, len } => decompress(packed, *len),
         };
         *self = BigString::Unique(bytes);
         match self {
             BigString::Unique(bytes) => bytes,
-            BigString::Shared(_) | BigString::Compressed { .. } => unreachable!("just made unique"),
+            BigString::Shared { .. } | BigString::Compressed { .. } => unreachable!("just made unique"),
         }
     }
 
@@ -76,25 +76,18 @@ impl BigString {
         if let BigString::Unique(bytes) = self
             && bytes.len() >= SHARED_MIN
         {
-            *self = BigString::Shared(Bytes::from(std::mem::take(bytes)));
+            let spare = u32::try_from(bytes.capacity() - bytes.len()).unwrap_or(u32::MAX);
+            *self = BigString::Shared { bytes: Bytes::from(std::mem::take(bytes)), spare };
         }
     }
 
     pub(crate) fn allocated(&self) -> usize {
         let buffer = match self {
             BigString::Unique(bytes) => bytes.capacity(),
-            BigString::Shared(bytes) => bytes.len(),
+            BigString::Shared { bytes, spare } => bytes.len() + *spare as usize,
             BigString::Compressed { packed, .. } => packed.len(),
         };
         allocated_size(size_of::<BigString>()) + allocated_size(buffer)
-    }
-
-    /// The length in memory, without spare capacity.
-    pub(crate) fn stored_len(&self) -> usize {
-        match self {
-            BigString::Compressed { packed, .. } => packed.len(),
-            BigString::Unique(_) | BigString::Shared(_) => self.len(),
-        }
     }
 
     /// Moves the bytes if the compaction has chosen them, unless a reader shares them now.
@@ -112,7 +105,7 @@ impl BigString {
                     *packed = packed.clone();
                 }
             }
-            BigString::Shared(bytes) => {
+            BigString::Shared { bytes, .. } => {
                 if bytes.is_unique() && visit.must_move(bytes.as_ptr(), allocated_size(bytes.len())) {
                     *bytes = Bytes::copy_from_slice(bytes);
                 }
@@ -127,14 +120,18 @@ impl BigString {
     pub(crate) fn duplicate(&self) -> BigString {
         match self {
             BigString::Unique(bytes) => BigString::from_bytes(bytes),
-            BigString::Shared(bytes) => BigString::Shared(bytes.clone()),
+            BigString::Shared { bytes, .. } => BigString::shared_with(bytes.clone()),
             BigString::Compressed { packed, len } => BigString::Compressed { packed: packed.clone(), len: *len },
         }
     }
 
+    fn shared_with(bytes: Bytes) -> BigString {
+        BigString::Shared { bytes, spare: 0 }
+    }
+
     fn from_bytes(bytes: &[u8]) -> BigString {
         if bytes.len() >= SHARED_MIN {
-            BigString::Shared(Bytes::copy_from_slice(bytes))
+            BigString::shared_with(Bytes::copy_from_slice(bytes))
         } else {
             BigString::Unique(bytes.to_vec())
         }
@@ -174,7 +171,7 @@ pub(crate) fn compact_shared(bytes: &Bytes, compress_over: Option<usize>) -> Val
     if bytes.len() < SHARED_MIN || compress_over.is_some_and(|over| bytes.len() > over) {
         return compact_value(bytes, compress_over);
     }
-    Value::Big(Box::new(BigString::Shared(bytes.clone())))
+    Value::Big(Box::new(BigString::shared_with(bytes.clone())))
 }
 
 /// The encoding of a string that was changed in place.
@@ -275,7 +272,7 @@ impl<'a> StringRef<'a> {
                 scratch
             }
             Form::Big(BigString::Unique(bytes)) => bytes,
-            Form::Big(BigString::Shared(bytes)) => bytes,
+            Form::Big(BigString::Shared { bytes, .. }) => bytes,
             Form::Big(BigString::Compressed { packed, len }) => {
                 *scratch = decompress(packed, *len);
                 scratch
@@ -296,7 +293,7 @@ impl<'a> StringRef<'a> {
             Form::Integer(number) => out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes()),
             Form::Short { bytes, .. } => out.extend_from_slice(bytes),
             Form::Big(BigString::Unique(bytes)) => out.extend_from_slice(bytes),
-            Form::Big(BigString::Shared(bytes)) => out.extend_from_slice(bytes),
+            Form::Big(BigString::Shared { bytes, .. }) => out.extend_from_slice(bytes),
             Form::Big(BigString::Compressed { packed, len }) => out.extend_from_slice(&decompress(packed, *len)),
         }
     }

@@ -35,6 +35,10 @@ const SPLIT_ABOVE_FOR_TWO: usize = 13;
 /// buckets by turns, whenever one record is added and removed.
 const MERGE_BELOW: usize = 4;
 
+/// The usual bytes of the index for each record. Totals count this number, because the real one
+/// depends on the order of the insertions.
+pub(crate) const INDEX_BYTES: usize = 14;
+
 /// [`Table::random`] picks all records equally often if no chain (a bucket with its overflow
 /// buckets) has more records than this. Even chains that have not been split yet have at most 13
 /// records on average, so hardly any chain is longer.

@@ -458,7 +458,7 @@ impl Harness {
         let served = present.or(self.model.stale(place, self.now)).map(|entry| entry.value.clone());
         keyspace.set_access(ReadOptions { allow_stale: true, ..ReadOptions::default() });
         assert_eq!(keyspace.read(key).map(seen), served, "{place:?}, if stale values are allowed");
-        assert!(keyspace.peek(key).is_none_or(|entry| entry.memory_usage(None) > 0));
+        assert!(keyspace.peek(key).is_none_or(|entry| entry.memory_usage() > 0));
     }
 }
 

@@ -30,9 +30,9 @@ use crate::app::cluster::survivor::Survivor;
 use crate::app::config::{ClusterRole, Config};
 use crate::base::clock::Clock;
 use crate::base::reclaim::Reclaimer;
+use crate::base::stall;
 use crate::base::telemetry::Telemetry;
 use crate::base::telemetry::logins::Logins;
-use crate::base::{budget, stall};
 use crate::cache::groups::Agreement;
 use crate::cache::{Cache, feed, groups, timelines};
 use crate::command::session::EntryPort;
@@ -412,9 +412,8 @@ fn memory_limit(config: &Config) -> u64 {
 fn settings(config: &Config, access: &Access) -> Settings {
     let mut settings = Settings::default();
     settings.requirepass = Arc::clone(&access.password);
-    settings.maxmemory.store(memory_limit(config), Relaxed);
+    settings.set_maxmemory(memory_limit(config));
     settings.is_limit_automatic.store(config.maxmemory == 0, Relaxed);
-    budget::set_maxmemory(memory_limit(config));
     settings.is_policy_chosen.store(config.maxmemory_policy.is_some(), Relaxed);
     settings.replica_reads.store(config.replica_reads);
     settings.audit_interval.store(config.audit_interval);

@@ -44,7 +44,9 @@ impl Call<'_> {
             self.session.run.changes.get_or_insert_default().end_command(self.command.full_name, keys, None);
         }
         let mark = self.reply.mark();
+        let was_nested = std::mem::replace(&mut self.session.run.is_nested, true);
         let result = request.run_guarded(self.node, self.session, keyspace, self.reply);
+        self.session.run.is_nested = was_nested;
         if keyspace.lists_changes() && (keyspace.has_changed_others() || self.session.run.changes.is_some()) {
             // A single node saves the copy. If a replica arrives meanwhile, it gets the whole
             // value.

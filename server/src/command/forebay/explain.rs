@@ -110,7 +110,7 @@ impl Facts {
             return;
         };
         self.text("type", entry.object_type().as_str());
-        self.number("bytes", entry.memory_usage(None) as i64);
+        self.number("bytes", entry.memory_usage() as i64);
         self.text("written_by", if entry.fill().is_some() { "origin" } else { "client" });
         if let Some(deadline) = entry.deadline() {
             self.number("expires_in_ms", deadline - now);

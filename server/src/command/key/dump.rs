@@ -11,7 +11,6 @@ use forebay_rdb::{RdbError, RdbProblem, payload};
 use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace, LentEntry, ReadOptions, UnixMillis};
 
-use crate::base::budget;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::argument::expire_options::TimeForm;
@@ -88,13 +87,14 @@ struct RestoreOptions {
 }
 
 fn dump(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
+    let mut room = call.room();
+    room.take(keyspace.peek(&call.keys[0]).map_or(0, |entry| entry.memory_usage()))?;
     call.reply.optional(keyspace.read(&call.keys[0]).map(|value| payload::of_value(value).into()), Reply::bulk_shared);
     Ok(())
 }
 
 fn dump_with_deadline(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let key = &call.keys[0];
-    budget::note_transfer();
     let id = match call.args.len() {
         2 => None,
         3 if call.is(2, "SMALL") => None,
@@ -110,7 +110,7 @@ fn dump_with_deadline(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Resul
     let mut is_huge = false;
     // A loaded entry can outlast its group for a moment.
     match keyspace.peek(key).filter(|entry| entry.fill().is_none()) {
-        Some(entry) if call.args.len() > 2 && entry.memory_usage(Some(LentEntry::SAMPLES)) >= LentEntry::HUGE => {
+        Some(entry) if call.args.len() > 2 && entry.memory_usage() >= LentEntry::HUGE => {
             is_huge = true;
             call.reply.integer(0);
         }
@@ -140,8 +140,6 @@ fn next_piece(call: &mut Call<'_>) -> Result<(), CommandError> {
 }
 
 fn losses(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    // An export begins with this command.
-    budget::note_transfer();
     let slots = call.node.member().map_or(0, |member| member.health.lost_slots());
     call.reply.integer((call.node.store.counters().evicted_persistent + slots) as i64);
     Ok(Flow::Continue)
@@ -155,6 +153,9 @@ fn restore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
         return Err(CommandError::text("BUSYKEY Target key name already exists."));
     }
     let deadline = deadline(call, options.time)?;
+    // The payload is decoded, and then moved into the collection.
+    let mut room = call.room();
+    room.take(2 * call.arg(3).len())?;
     let mut value = payload::read_value(call.arg(3), largest_value(call)).map_err(bad_payload)?;
     value.move_to(keyspace, key, deadline);
     if keyspace.peek(key).is_some() {

@@ -69,12 +69,14 @@ pub(crate) const TABLE: &[Spec] = &[
 
 fn keys(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let pattern = Pattern::new(call.arg(1));
-    let mut found = Elements::default();
+    let (mut found, mut room, mut fits) = (Elements::default(), call.room(), Ok(()));
     call.node.store.for_each_key(call.session.db, call.now, &mut |key, _| {
-        if pattern.matches(key) && call.node.lists(key) {
+        if fits.is_ok() && pattern.matches(key) && call.node.lists(key) {
+            fits = room.take(key.len());
             found.push(key);
         }
     });
+    fits?;
     found.write_to(call.reply);
     Ok(Flow::Continue)
 }

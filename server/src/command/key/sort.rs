@@ -190,6 +190,9 @@ fn sorted(
     keyspace: &mut Keyspace<'_>,
     options: &Options<'_>,
 ) -> Result<Vec<Option<Vec<u8>>>, CommandError> {
+    // The elements are copied for sorting, and once more into the reply or the list.
+    let mut room = call.room();
+    room.take(2 * keyspace.peek(&call.keys[0]).map_or(0, |entry| entry.memory_usage()))?;
     let (mut elements, is_set) = elements(call, keyspace)?;
     let is_fixed = options.stores || call.session.run.is_in_script;
     if options.keeps_order && is_set && is_fixed {

@@ -13,9 +13,6 @@ use crate::command::table::help;
 
 const TIPS: &[&str] = &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
 
-/// The number of elements that USAGE samples in a collection by default.
-const SAMPLES: usize = 5;
-
 pub(crate) const TABLE: &[Spec] = &[Spec::new("memory", -2, Flags::empty(), Categories::empty())
     .subcommands(&[
         Spec::new("doctor", 2, Flags::empty(), Categories::empty()).on_node(doctor).tips(TIPS).docs(
@@ -68,24 +65,19 @@ pub(crate) const TABLE: &[Spec] = &[Spec::new("memory", -2, Flags::empty(), Cate
     .docs("server", "4.0.0", "Depends on subcommand.", "Reports memory usage.", "")];
 
 fn usage(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let samples = parse_samples(call)?;
-    call.reply.optional(keyspace.peek(&call.keys[0]), |reply, entry| reply.integer(entry.memory_usage(samples) as i64));
+    check_samples(call)?;
+    call.reply.optional(keyspace.peek(&call.keys[0]), |reply, entry| reply.integer(entry.memory_usage() as i64));
     Ok(())
 }
 
-/// The number of elements to sample. `None` for all.
-fn parse_samples(call: &Call<'_>) -> Result<Option<usize>, CommandError> {
-    let mut samples = Some(SAMPLES);
+/// `SAMPLES` has no effect, because each value knows its size.
+fn check_samples(call: &Call<'_>) -> Result<(), CommandError> {
     for at in (3..call.args.len()).step_by(2) {
-        if !call.is(at, "samples") || at + 1 == call.args.len() {
+        if !call.is(at, "samples") || at + 1 == call.args.len() || call.integer(at + 1)? < 0 {
             return Err(CommandError::Syntax);
         }
-        samples = match call.integer(at + 1)? {
-            0 => None,
-            count => Some(usize::try_from(count).map_err(|_| CommandError::Syntax)?),
-        };
     }
-    Ok(samples)
+    Ok(())
 }
 
 fn statistics(call: &mut Call<'_>) -> Result<Flow, CommandError> {

@@ -4,12 +4,13 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use forebay_store::{Encoding, Key, Keyspace, SetMember, SetRef, ValueRef};
+use forebay_store::{Encoding, Key, Keyspace, ObjectType, SetMember, SetRef, ValueRef};
 
 use crate::base::error::CommandError;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::elements::Elements;
+use crate::command::new_collection::{ELEMENT_BYTES, NewCollection};
 
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
 const ALL_READ: &[KeySpec] = &[KeySpec::range(KeyUse::RO.union(KeyUse::ACCESS), 1, -1, 1)];
@@ -111,11 +112,11 @@ fn sintercard(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Co
 }
 
 fn reply_with(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, combine: Combine) -> Result<(), CommandError> {
-    let (mut found, mut scratch) = (Elements::default(), itoa::Buffer::new());
-    combine(&sets(keyspace, call.keys)?, &mut |member| {
-        found.push(member.as_bytes(&mut scratch));
-        true
-    });
+    let (mut found, mut room) = (Elements::default(), call.room());
+    for_each_member(&sets(keyspace, call.keys)?, combine, |member| {
+        found.push(member);
+        room.take(ELEMENT_BYTES + member.len())
+    })?;
     found.write_set_to(call.reply);
     Ok(())
 }
@@ -124,19 +125,24 @@ fn reply_with(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, combine: Combine
 /// key is removed.
 fn store_result(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, combine: Combine) -> Result<(), CommandError> {
     let (destination, sources) = call.keys.split_first().expect("the arity requires a destination");
-    let (mut members, mut scratch) = (Vec::new(), itoa::Buffer::new());
-    combine(&sets(keyspace, sources)?, &mut |member| {
-        members.push(member.as_bytes(&mut scratch).to_vec());
-        true
-    });
-    keyspace.remove(destination);
-    keyspace.update_set(destination, true, |set| {
-        members.iter().for_each(|member| {
-            set.insert(member);
-        })
-    })?;
-    call.reply.integer(members.len() as i64);
+    let mut result = NewCollection::new(call, ObjectType::Set);
+    for_each_member(&sets(keyspace, sources)?, combine, |member| result.add([member, &[]]))?;
+    result.store(call, keyspace, destination);
     Ok(())
+}
+
+/// Visits the members of a combination, up to the first error.
+fn for_each_member(
+    sets: &[Option<SetRef<'_>>],
+    combine: Combine,
+    mut visit: impl FnMut(&[u8]) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    let (mut scratch, mut result) = (itoa::Buffer::new(), Ok(()));
+    combine(sets, &mut |member| {
+        result = visit(member.as_bytes(&mut scratch));
+        result.is_ok()
+    });
+    result
 }
 
 /// The sets under the keys, `None` for a missing key.
@@ -181,10 +187,8 @@ fn unite(sets: &[Option<SetRef<'_>>], visit: &mut dyn FnMut(SetMember<'_>) -> bo
         return;
     }
     let mut seen = HashSet::new();
-    let mut scratch = itoa::Buffer::new();
     for member in sets.iter().flatten().flat_map(SetRef::iter) {
-        // The same integer can be a number in one set, and text in another.
-        if seen.insert(member.as_bytes(&mut scratch).to_vec()) && !visit(member) {
+        if seen.insert(member.canonical()) && !visit(member) {
             return;
         }
     }

@@ -3,16 +3,18 @@
 //!
 //! All sets of a command are locked until it is done, as in Redis.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-use forebay_store::{Key, Keyspace, SetRef, SortedSetRef, ValueRef};
+use forebay_store::{Key, Keyspace, SetMember, SetRef, SortedSetRef, ValueRef};
 
-use super::scored_members::{Form, store_members, write_members};
+use super::scored_members::{Form, collect_members, write_members};
 use crate::base::error::CommandError;
 use crate::command::argument::scores::parse_score;
 use crate::command::call::Call;
 use crate::command::call::options::OptionParser;
+use crate::command::call::room::Room;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 
 const READ: Flags = Flags::READONLY.union(Flags::MOVABLE_KEYS);
@@ -178,7 +180,7 @@ fn run(
     // As in Redis, a value of another type is reported before errors in the options.
     let sources = sources(keyspace, keys)?;
     let options = Options::parse(call, after_keys, keys.len(), operation, purpose)?;
-    let mut result = combine(sources, operation, &options);
+    let mut result = combine(sources, operation, &options, &mut call.room())?;
     match destination {
         [] if purpose == Purpose::Count => call.reply.integer(result.len() as i64),
         [] => {
@@ -186,9 +188,9 @@ fn run(
             let by_score = |first: f64, second: f64| first.partial_cmp(&second).unwrap_or(Ordering::Equal);
             result.sort_by(|first, second| by_score(first.1, second.1).then_with(|| first.0.cmp(&second.0)));
             let form = if options.with_scores { Form::WithScores } else { Form::Members };
-            write_members(call, result.len(), result.iter().map(|(member, score)| (&member[..], *score)), form);
+            write_members(call, result.len(), result.into_iter(), form)?;
         }
-        [destination, ..] => store_members(call, keyspace, destination, &result)?,
+        [destination, ..] => collect_members(call, result.into_iter())?.store(call, keyspace, destination),
     }
     Ok(())
 }
@@ -212,7 +214,7 @@ fn sources<'k>(keyspace: &'k mut Keyspace<'_>, keys: &[Key<'_>]) -> Result<Vec<S
     keyspace.read_all(keys).into_iter().map(source).collect()
 }
 
-impl Source<'_> {
+impl<'a> Source<'a> {
     fn len(&self) -> usize {
         match self {
             Source::Scored(set) => set.len(),
@@ -229,20 +231,25 @@ impl Source<'_> {
         }
     }
 
-    /// Visits the members with their scores, until `visit` returns false.
-    fn visit(&self, visit: &mut dyn FnMut(&[u8], f64) -> bool) {
-        let mut scratch = itoa::Buffer::new();
+    /// The members with their scores. Only the text of an integer is a copy.
+    fn members(self) -> Box<dyn Iterator<Item = (Cow<'a, [u8]>, f64)> + 'a> {
+        let text = |member| match member {
+            SetMember::Bytes(bytes) => Cow::Borrowed(bytes),
+            SetMember::Integer(number) => Cow::Owned(number.to_string().into_bytes()),
+        };
         match self {
-            Source::Scored(set) => {
-                set.iter().all(|(member, score)| visit(member, score));
-            }
-            Source::Plain(set) => {
-                set.iter().all(|member| visit(member.as_bytes(&mut scratch), 1.0));
-            }
-            Source::Missing => {}
+            Source::Scored(set) => Box::new(set.iter().map(|(member, score)| (Cow::Borrowed(member), score))),
+            Source::Plain(set) => Box::new(set.iter().map(move |member| (text(member), 1.0))),
+            Source::Missing => Box::new(std::iter::empty()),
         }
     }
 }
+
+/// Members of the sources, with their scores in the result.
+type Members<'a> = Vec<(Cow<'a, [u8]>, f64)>;
+
+/// The most bytes that a member takes in [`Members`], and in the table of a union while it grows.
+const LISTED_BYTES: usize = 2 * size_of::<(Cow<'_, [u8]>, f64)>();
 
 /// A score multiplied by its set's weight. Zero times infinity is 0, as in Redis.
 fn weighted(score: f64, weight: f64) -> f64 {
@@ -250,55 +257,56 @@ fn weighted(score: f64, weight: f64) -> f64 {
     if product.is_nan() { 0.0 } else { product }
 }
 
-fn combine(sources: Vec<Source<'_>>, operation: Operation, options: &Options) -> Vec<(Vec<u8>, f64)> {
+fn combine<'a>(
+    sources: Vec<Source<'a>>,
+    operation: Operation,
+    options: &Options,
+    room: &mut Room<'_>,
+) -> Result<Members<'a>, CommandError> {
     let mut weighted: Vec<(Source<'_>, f64)> = sources.into_iter().zip(options.weights.iter().copied()).collect();
     if operation != Operation::Difference {
         // Redis adds up the scores in this order, and sums of floating-point numbers depend on it.
         weighted.sort_by_key(|(set, _)| set.len());
     }
+    let Some((first, others)) = weighted.split_first() else { return Ok(Vec::new()) };
+    let list = |member| room.take(LISTED_BYTES).map(|()| member);
     match operation {
-        Operation::Difference => subtract(&weighted),
-        Operation::Intersection => intersect(&weighted, options),
-        Operation::Union => unite(&weighted, options.aggregate),
+        Operation::Difference => subtract(first.0, others).map(list).collect(),
+        Operation::Intersection => intersect(*first, others, options).map(list).collect(),
+        Operation::Union => unite(&weighted, options.aggregate, room),
     }
 }
 
-fn subtract(sources: &[(Source<'_>, f64)]) -> Vec<(Vec<u8>, f64)> {
-    let Some(((first, _), others)) = sources.split_first() else { return Vec::new() };
-    let mut result = Vec::new();
-    first.visit(&mut |member, score| {
-        if others.iter().all(|(set, _)| set.score(member).is_none()) {
-            result.push((member.to_vec(), score));
-        }
-        true
-    });
-    result
+fn subtract<'a>(first: Source<'a>, others: &[(Source<'_>, f64)]) -> impl Iterator<Item = (Cow<'a, [u8]>, f64)> {
+    first.members().filter(|(member, _)| others.iter().all(|(set, _)| set.score(member).is_none()))
 }
 
-fn intersect(sources: &[(Source<'_>, f64)], options: &Options) -> Vec<(Vec<u8>, f64)> {
-    let Some(((smallest, weight), others)) = sources.split_first() else { return Vec::new() };
-    let mut result = Vec::new();
-    smallest.visit(&mut |member, score| {
-        let score = others.iter().try_fold(weighted(score, *weight), |combined, (set, weight)| {
-            Some((options.aggregate)(combined, weighted(set.score(member)?, *weight)))
+fn intersect<'a>(
+    (smallest, weight): (Source<'a>, f64),
+    others: &[(Source<'_>, f64)],
+    options: &Options,
+) -> impl Iterator<Item = (Cow<'a, [u8]>, f64)> {
+    let shared = smallest.members().filter_map(move |(member, score)| {
+        let score = others.iter().try_fold(weighted(score, weight), |combined, (set, weight)| {
+            Some((options.aggregate)(combined, weighted(set.score(&member)?, *weight)))
         });
-        result.extend(score.map(|score| (member.to_vec(), score)));
-        options.limit == 0 || result.len() < options.limit
+        Some((member, score?))
     });
-    result
+    shared.take(if options.limit == 0 { usize::MAX } else { options.limit })
 }
 
-fn unite(sources: &[(Source<'_>, f64)], aggregate: Aggregate) -> Vec<(Vec<u8>, f64)> {
-    let mut scores = HashMap::<Vec<u8>, f64>::new();
+fn unite<'a>(
+    sources: &[(Source<'a>, f64)],
+    aggregate: Aggregate,
+    room: &mut Room<'_>,
+) -> Result<Members<'a>, CommandError> {
+    let mut scores = HashMap::new();
     for (set, weight) in sources {
-        set.visit(&mut |member, score| {
+        for (member, score) in set.members() {
             let score = weighted(score, *weight);
-            match scores.get_mut(member) {
-                Some(known) => *known = aggregate(*known, score),
-                None => drop(scores.insert(member.to_vec(), score)),
-            }
-            true
-        });
+            room.take(LISTED_BYTES)?;
+            scores.entry(member).and_modify(|known| *known = aggregate(*known, score)).or_insert(score);
+        }
     }
-    scores.into_iter().collect()
+    Ok(scores.into_iter().collect())
 }

@@ -46,10 +46,10 @@ impl End {
     /// Writes the members with these ranks, beginning at this end.
     fn write(self, call: &mut Call<'_>, set: SortedSetRef<'_>, ranks: Range<usize>, form: Form) {
         let (count, members) = (ranks.len(), set.range(ranks));
-        match self {
+        let _a_write_is_never_refused = match self {
             End::Min => write_members(call, count, members, form),
             End::Max => write_members(call, count, members.rev(), form),
-        }
+        };
     }
 }
 

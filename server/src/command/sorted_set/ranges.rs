@@ -5,7 +5,7 @@ use std::ops::Range;
 use forebay_store::{Keyspace, SortedSetRef};
 
 use super::bounds::{Bounds, Order};
-use super::scored_members::{Form, store_members, write_members};
+use super::scored_members::{Form, collect_members, write_members};
 use crate::base::error::CommandError;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
@@ -233,21 +233,18 @@ fn reply_with(
     let (count, members) = (ranks.len(), set.range(ranks));
     let form = if selection.with_scores { Form::WithScores } else { Form::Members };
     if selection.is_reversed {
-        write_members(call, count, members.rev(), form);
+        write_members(call, count, members.rev(), form)
     } else {
-        write_members(call, count, members, form);
+        write_members(call, count, members, form)
     }
-    Ok(())
 }
 
 fn zrangestore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let selection = Selection::parse(call, 3, None, None, false)?;
     let [destination, source] = [&call.keys[0], &call.keys[1]];
-    let selected: Vec<(Vec<u8>, f64)> = match keyspace.read_sorted_set(source)? {
-        None => Vec::new(),
-        Some(set) => set.range(selection.ranks(set)).map(|(member, score)| (member.to_vec(), score)).collect(),
-    };
-    store_members(call, keyspace, destination, &selected)
+    let members = keyspace.read_sorted_set(source)?.into_iter().flat_map(|set| set.range(selection.ranks(set)));
+    collect_members(call, members)?.store(call, keyspace, destination);
+    Ok(())
 }
 
 fn count_within(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, order: Order) -> Result<(), CommandError> {

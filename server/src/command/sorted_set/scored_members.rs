@@ -1,10 +1,11 @@
 //! Writes members of sorted sets, with or without their scores.
 
 use forebay_resp::Protocol;
-use forebay_store::{Key, Keyspace};
+use forebay_store::ObjectType;
 
 use crate::base::error::CommandError;
 use crate::command::call::Call;
+use crate::command::new_collection::NewCollection;
 
 /// The form in which members are returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,12 +23,12 @@ pub(super) enum Form {
 }
 
 /// Writes `count` members as an array.
-pub(super) fn write_members<'m>(
+pub(super) fn write_members(
     call: &mut Call<'_>,
     count: usize,
-    members: impl Iterator<Item = (&'m [u8], f64)>,
+    members: impl Iterator<Item = (impl AsRef<[u8]>, f64)>,
     form: Form,
-) {
+) -> Result<(), CommandError> {
     let has_pairs = match form {
         Form::Members | Form::Flat | Form::Unwrapped => false,
         Form::WithScores => call.reply.protocol() == Protocol::Resp3,
@@ -37,31 +38,23 @@ pub(super) fn write_members<'m>(
     if form != Form::Unwrapped {
         call.reply.array(if has_scores && !has_pairs { 2 * count } else { count });
     }
-    for (member, score) in members {
+    call.write_each(members, |reply, (member, score)| {
         if has_pairs {
-            call.reply.array(2);
+            reply.array(2);
         }
-        call.reply.bulk(member);
+        reply.bulk(member.as_ref());
         if has_scores {
-            call.reply.double(score);
+            reply.double(score);
         }
-    }
+    })
 }
 
-/// Replaces the value of `destination` with a sorted set of these members, and replies with their
-/// number.
-pub(super) fn store_members(
-    call: &mut Call<'_>,
-    keyspace: &mut Keyspace<'_>,
-    destination: &Key<'_>,
-    members: &[(Vec<u8>, f64)],
-) -> Result<(), CommandError> {
-    keyspace.remove(destination);
-    keyspace.update_sorted_set(destination, true, |set| {
-        for (member, score) in members {
-            set.insert(member, *score);
-        }
-    })?;
-    call.reply.integer(members.len() as i64);
-    Ok(())
+/// A new sorted set of these members, which must differ from each other.
+pub(super) fn collect_members<'c>(
+    call: &Call<'c>,
+    mut members: impl Iterator<Item = (impl AsRef<[u8]>, f64)>,
+) -> Result<NewCollection<'c>, CommandError> {
+    let mut set = NewCollection::new(call, ObjectType::SortedSet);
+    members.try_for_each(|(member, score)| set.add([member.as_ref(), &score.to_le_bytes()]))?;
+    Ok(set)
 }

@@ -8,6 +8,7 @@ use super::id;
 use crate::base::error::CommandError;
 use crate::command::call::Call;
 use crate::command::call::options::OptionParser;
+use crate::command::call::room::Room;
 
 pub(super) fn xlen(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     call.reply.integer(keyspace.read_stream(&call.keys[0])?.map_or(0, |stream| stream.log.len() as i64));
@@ -38,19 +39,36 @@ fn range(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, is_reverse: bool) -> 
     match keyspace.read_stream(&call.keys[0])? {
         None => call.reply.array(0),
         Some(_) if count == 0 => call.reply.null_array(),
-        Some(stream) if is_reverse => write_entries(call.reply, stream.log.reverse_range(ids).take(count)),
-        Some(stream) => write_entries(call.reply, stream.log.range(ids).take(count)),
+        Some(stream) if is_reverse => {
+            write_within(&mut call.reply_room(), call.reply, stream.log.reverse_range(ids).take(count))?;
+        }
+        Some(stream) => write_within(&mut call.reply_room(), call.reply, stream.log.range(ids).take(count))?,
     }
     Ok(())
 }
 
+/// Writes the entries as an array, if they fit into the room.
+pub(super) fn write_within<'s>(
+    room: &mut Room<'_>,
+    reply: &mut Reply,
+    entries: impl Iterator<Item = StreamEntry<'s>>,
+) -> Result<(), CommandError> {
+    let found = counted(reply, entries);
+    room.write_each(reply, found.iter().copied(), write_entry)
+}
+
 pub(super) fn write_entries<'s>(reply: &mut Reply, entries: impl Iterator<Item = StreamEntry<'s>>) {
-    let mut found = SmallVec::<_, 10>::new();
+    for entry in counted(reply, entries) {
+        write_entry(reply, entry);
+    }
+}
+
+/// Collects the entries, and writes the head of their array.
+fn counted<'s>(reply: &mut Reply, entries: impl Iterator<Item = StreamEntry<'s>>) -> SmallVec<StreamEntry<'s>, 10> {
+    let mut found = SmallVec::new();
     found.extend(entries);
     reply.array(found.len());
-    for entry in &found {
-        write_entry(reply, *entry);
-    }
+    found
 }
 
 pub(super) fn write_entry(reply: &mut Reply, entry: StreamEntry<'_>) {

@@ -8,7 +8,7 @@ use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::{Delivery, Key, Keyspace, Stream, StreamId, StreamMut, UnixMillis, ValueRef, parse_integer};
 use smallvec::SmallVec;
 
-use super::range::{write_entries, write_entry};
+use super::range::{write_entries, write_entry, write_within};
 use super::{group, id, replicate};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
@@ -181,7 +181,11 @@ impl<'a> StreamRead<'a> {
         let Some(reader) = self.reader else {
             return Ok(match (keyspace.peek(key).map(|entry| entry.value()), start) {
                 (Some(ValueRef::Stream(stream)), Some(start)) if stream.log.has_after(start) => {
-                    write_entries(begin_part(call.reply, key), stream.log.after(start).take(self.count));
+                    write_within(
+                        &mut call.reply_room(),
+                        begin_part(call.reply, key),
+                        stream.log.after(start).take(self.count),
+                    )?;
                     true
                 }
                 _ => false,

@@ -11,6 +11,7 @@ use crate::base::events::Classes;
 use crate::command::argument::index_range::IndexRange;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::keyspace::upkeep::reserve;
 use crate::node::Node;
 
 const READ: &[KeySpec] = &[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))];
@@ -80,6 +81,10 @@ fn setbit(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comman
         _ => return Err(CommandError::text("ERR bit is not an integer or out of range")),
     };
     let (byte, mask) = place_of(offset);
+    let mut room = call.room();
+    if byte >= reserve::STEP {
+        room.take(byte.saturating_sub(keyspace.peek(&call.keys[0]).map_or(0, |entry| entry.value().size())))?;
+    }
     let was = keyspace.update_string(&call.keys[0], true, |string| {
         if string.len() <= byte {
             string.resize(byte + 1);
@@ -270,11 +275,11 @@ fn bitop(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Command
     if operation == Operation::Not && sources.len() != 1 {
         return Err(CommandError::text("ERR BITOP NOT must be called with a single source key."));
     }
-    let mut combined = Vec::new();
-    let mut scratch = Vec::new();
+    let (mut combined, mut scratch, mut room) = (Vec::new(), Vec::new(), call.room());
     for (nth, source) in sources.iter().enumerate() {
         let string = keyspace.read_string(source)?;
         let bytes = string.as_ref().map_or(&[][..], |string| string.as_bytes(&mut scratch));
+        room.take(bytes.len().saturating_sub(combined.len()))?;
         match (nth, operation) {
             (0, Operation::And | Operation::Or | Operation::Xor) => combined.extend_from_slice(bytes),
             _ => operation.combine(&mut combined, bytes),

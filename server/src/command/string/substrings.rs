@@ -93,6 +93,8 @@ fn setrange(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comm
         present
     } else {
         check_length(call.node, offset, value)?;
+        let mut room = call.room();
+        room.take((offset + value.len()).saturating_sub(present))?;
         keyspace.update_string(key, true, |string| string.write_at(offset, value))?;
         present.max(offset + value.len())
     };

@@ -16,7 +16,7 @@ use crate::command::pubsub::check_while_subscribed;
 use crate::command::scripting;
 use crate::command::session::{EntryPort, Session};
 use crate::engine::Request;
-use crate::keyspace::upkeep::room::make_room;
+use crate::keyspace::upkeep::{reserve, room};
 use crate::node::Node;
 
 /// The time between two checks of a request that waits for a long script.
@@ -36,13 +36,40 @@ pub(in crate::engine) fn pass(node: &Node, session: &Session, command: &Command)
     if stall::is_on() {
         return pass_during_stall(node, command);
     }
-    if !make_room(&node.upkeep, session.now) && flags.contains(Flags::DENYOOM) {
+    if room::is_tight(&node.upkeep) && !pass_while_tight(node, session, flags)? {
+        return Ok(false);
+    }
+    // Scripts and transactions write without the flag `DENYOOM`, so they evict, too.
+    if !flags.contains(Flags::READONLY)
+        && !room::make_room_for_keys(&node.upkeep, session.now)
+        && flags.contains(Flags::DENYOOM)
+    {
         return Err(CommandError::OutOfMemory);
     }
     if flags.contains(Flags::DENYOOM) {
         node.snapshots.check_last_save()?;
     }
     Ok(!node.gates.holds(writes(flags), session.now) || flags.intersects(Flags::INTERNAL.union(Flags::IGNORES_PAUSE)))
+}
+
+/// Frees memory. False if the request must wait for memory that a save or a transfer holds.
+#[cold]
+fn pass_while_tight(node: &Node, session: &Session, flags: Flags) -> Result<bool, CommandError> {
+    room::loosen(&node.upkeep, session.now);
+    if !flags.contains(Flags::DENYOOM) {
+        return Ok(true);
+    }
+    if node.snapshots.has_stalled() && reserve::is_exhausted(&node.upkeep) {
+        return Err(CommandError::text(
+            "OOM the disk does not take the snapshot, which holds the memory of old values",
+        ));
+    }
+    Ok(!awaits_memory(node))
+}
+
+/// True if a write should wait, because memory is about to be freed.
+pub(in crate::engine) fn awaits_memory(node: &Node) -> bool {
+    reserve::must_wait(&node.upkeep, node.snapshots.is_saving() && !node.snapshots.has_stalled())
 }
 
 /// Admits only commands that take no lock of the store ([`stall`]).
@@ -96,6 +123,9 @@ pub(in crate::engine) async fn wait(node: &Node, session: &mut Session, command:
         tokio::time::sleep(STALL_CHECK).await;
     }
     session.client.awaits_script.store(false, Relaxed);
+    if command.spec.flags.contains(Flags::DENYOOM) && awaits_memory(node) {
+        tokio::time::sleep(reserve::CHECK_INTERVAL).await;
+    }
     if !stall::is_on() && node.gates.holds(writes(command.spec.flags), node.clock.unix_millis()) {
         // The connection polls its request when the client leaves, so this needs no waker.
         let left = std::future::poll_fn(|_| if has_left() { Poll::Ready(()) } else { Poll::Pending });

@@ -87,6 +87,10 @@ impl Engine {
                 reply.rewind(mark);
                 discarded
             }
+            Err(CommandError::NoRoom(bytes)) => {
+                reply.rewind(mark);
+                Step::Wait(Wait::Room(bytes))
+            }
             Err(error) => {
                 reply.rewind(mark);
                 if command.is_internal() {

@@ -8,12 +8,12 @@ use forebay_resp::{Args, Reply};
 use forebay_store::{Garbage, KEPT, Key, Keyspace, SlotCursor, Store, UnixMillis};
 use tracing::debug;
 
-use crate::base::memory;
 use crate::command::call::KeyedRequest;
 use crate::command::call::spec::Run;
 use crate::command::session::{EntryPort, Session};
 use crate::command::table::Table;
 use crate::engine::Engine;
+use crate::engine::local::gates;
 use crate::keyspace::snapshot::belongs_to_the_database;
 use crate::keyspace::upkeep::eviction;
 use crate::node::Node;
@@ -73,11 +73,12 @@ impl Host for ReplicationHost {
         self.node.snapshots.may_delay_writes()
     }
 
-    fn awaits_memory(&self, is_huge: bool) -> bool {
-        let Some(budget) = self.node.settings.memory_budget() else { return false };
-        let used = || memory::used().saturating_sub(eviction::superseded(&self.node.upkeep));
-        let may_hold_value = is_huge && (self.is_saving() || self.node.reclaimer.pending() > 0);
-        self.node.store.snapshot_holds_dropped() && used() > budget / 2 || may_hold_value && used() > budget
+    fn awaits_memory(&self) -> bool {
+        gates::awaits_memory(&self.node)
+    }
+
+    fn note_sync(&self) {
+        self.node.settings.key_limit.note_sync();
     }
 
     fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {

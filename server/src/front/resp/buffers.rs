@@ -236,18 +236,7 @@ impl Buffers {
     /// Makes room for the `missing` bytes of a request, or for some of them if they are many more
     /// than have arrived (see [`GROWTH`]).
     pub(super) fn make_room(&mut self, missing: usize) {
-        let (len, capacity) = (self.input.len(), self.input.capacity());
-        // A large request is copied only when its buffer is full, not at each read. The buffer of a
-        // small request is copied earlier. This costs little, and makes room for many more
-        // requests.
-        let is_large = len + missing > LARGE_REQUEST;
-        if capacity - len >= if is_large { missing.min(READ_BYTES) } else { READ_BYTES } {
-            return;
-        }
-        let step = len.saturating_mul(GROWTH - 1).max(READ_BYTES);
-        // If at most twice `step` is missing, the buffer grows to the whole request. If it grew by
-        // `step` only, nearly all bytes would soon be copied once more, for a small rest.
-        let room = if missing / 2 <= step { missing.max(READ_BYTES) } else { step };
+        let (len, Some(room)) = (self.input.len(), self.lacking_room(missing)) else { return };
         if len + room <= LARGE_REQUEST {
             return self.input.reserve(room);
         }
@@ -256,6 +245,27 @@ impl Buffers {
         let mut grown = BytesMut::with_capacity(len + room);
         grown.extend_from_slice(&self.input);
         self.input = grown;
+    }
+
+    /// The bytes that [`Self::make_room`] would allocate.
+    pub(super) fn growth(&self, missing: usize) -> usize {
+        self.lacking_room(missing).map_or(0, |room| self.input.len() + room)
+    }
+
+    /// The free bytes that the input needs now. `None` if it has enough.
+    fn lacking_room(&self, missing: usize) -> Option<usize> {
+        let (len, capacity) = (self.input.len(), self.input.capacity());
+        // A large request is copied only when its buffer is full, not at each read. The buffer of a
+        // small request is copied earlier. This costs little, and makes room for many more
+        // requests.
+        let is_large = len + missing > LARGE_REQUEST;
+        if capacity - len >= if is_large { missing.min(READ_BYTES) } else { READ_BYTES } {
+            return None;
+        }
+        let step = len.saturating_mul(GROWTH - 1).max(READ_BYTES);
+        // If at most twice `step` is missing, the buffer grows to the whole request. If it grew by
+        // `step` only, nearly all bytes would soon be copied once more, for a small rest.
+        Some(if missing / 2 <= step { missing.max(READ_BYTES) } else { step })
     }
 
     /// Frees the memory that earlier large requests and replies have left. Call it before a wait

@@ -24,12 +24,14 @@ use super::pending::Pending;
 use super::pipeline::{Progress, after_request, run_batch};
 use super::send::{ReadAhead, Sender, unless_killed};
 use super::socket::ClientSocket;
+use crate::base::error::CommandError;
 use crate::cache::freshness::watermark;
 use crate::command::call::AsyncAction;
 use crate::command::server::monitor;
 use crate::command::session::Session;
 use crate::core::packing::PackingState;
 use crate::engine::{BATCH_REQUESTS, Engine, Step, Wait};
+use crate::keyspace::upkeep::reserve;
 use crate::redis::clients::{Client, Order};
 
 /// The most bytes that a connection reads or writes before other connections of its thread get
@@ -284,7 +286,10 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
         let mut waited = false;
         loop {
             if let Some(missing) = self.decode()? {
-                return self.make_room(missing);
+                if self.make_room(missing)? {
+                    return Ok(());
+                }
+                return Box::pin(self.await_room(missing)).await;
             }
             if joint_prefetch::may_pause() && self.announce_keys() {
                 joint_prefetch::pause(&self.engine.node().store).await;
@@ -466,18 +471,38 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
     }
 
     /// Makes room for the rest of a request. Ends the connection if more than
-    /// `client-query-buffer-limit` bytes of the request have arrived.
-    fn make_room(&mut self, missing: usize) -> Result<(), End> {
+    /// `client-query-buffer-limit` bytes of the request have arrived. False if the reserve is short.
+    fn make_room(&mut self, missing: usize) -> Result<bool, End> {
         let limit = self.engine.node().settings.client_query_buffer_limit.load(Relaxed);
-        let Some(buffers) = &mut self.buffers else {
-            return Ok(());
+        let Some(buffers) = self.buffers.as_mut().filter(|buffers| !buffers.input.is_empty()) else {
+            return Ok(true);
         };
         if buffers.input.len() > limit {
             debug!(id = self.session.client.id, limit, "a client exceeded client-query-buffer-limit");
             return Err(End::AtOnce);
         }
-        if !buffers.input.is_empty() {
-            buffers.make_room(missing);
+        let _reservation = match buffers.growth(missing) {
+            ..reserve::STEP => None,
+            bytes => match reserve::take(&self.engine.node().upkeep, bytes) {
+                None => return Ok(false),
+                reservation => reservation,
+            },
+        };
+        buffers.make_room(missing);
+        Ok(true)
+    }
+
+    /// Waits until the reserve has room for the rest of a request. Otherwise the client gets an error, and
+    /// the connection ends, because the rest cannot be decoded.
+    async fn await_room(&mut self, missing: usize) -> Result<(), End> {
+        while !self.make_room(missing)? {
+            let Connection { session, engine, buffers: Some(buffers), .. } = self else { break };
+            let room = reserve::wait_for(&engine.node().upkeep, buffers.growth(missing));
+            if !wait_for_request(&session.client, engine, room).await? {
+                buffers.reply.error(CommandError::NO_ROOM);
+                engine.node().telemetry.errors.count("OOM");
+                return Err(End::InOrder);
+            }
         }
         Ok(())
     }

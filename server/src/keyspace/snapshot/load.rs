@@ -17,12 +17,8 @@ use super::head::{FOREIGN, Unreadable};
 use super::only_copy;
 use super::reader::{Contents, Reader};
 use super::{FILE, FileHead, Snapshots, UNUSED, head};
-use crate::base::{budget, memory};
 use crate::redis::scripts;
 use crate::replication::Host;
-
-/// The file of a full node may exceed its memory limit by one part in this many.
-const TOLERATED_EXCESS: u64 = 32;
 
 /// The pause before a running node reads its files again after an error of the disk.
 const READ_RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -201,7 +197,7 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     }
     info!(slots = slots.len(), "loading the snapshot {}", path.display());
     snapshots.core.gates.is_restoring.store(true, Relaxed);
-    budget::note_transfer();
+    snapshots.core.settings.key_limit.note_sync();
     let before = snapshots.core.store.counters();
     let result = Reader::new(snapshots, &head, &slots, source == Source::Copies).read(path, host);
     let after = snapshots.core.store.counters();
@@ -215,7 +211,6 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
             None => {}
         }
     }
-    budget::note_transfer();
     snapshots.core.gates.is_restoring.store(false, Relaxed);
     let Contents { keys, expired, changes, names, .. } = match result {
         Ok(contents) => contents,
@@ -237,9 +232,8 @@ fn load_here(snapshots: &Snapshots, host: &dyn Host, slots: &SlotSet, source: So
     if source == Source::Copies {
         return Ok(true);
     }
-    let is_exceeded = |budget| memory::used() > budget + budget / TOLERATED_EXCESS;
-    if snapshots.core.settings.memory_budget().is_some_and(is_exceeded)
-        || after.evicted_persistent > before.evicted_persistent
+    if snapshots.core.key_bytes() > snapshots.core.settings.key_limit.bytes()
+        || after.evicted_of_clients > before.evicted_of_clients
     {
         keep_oversized(snapshots, path, &head);
     }

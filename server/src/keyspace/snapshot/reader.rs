@@ -10,12 +10,14 @@ use forebay_cluster::slot_of;
 use forebay_cluster::state::{Position, SlotSet};
 use forebay_origin::{Groups, shown_key};
 use forebay_rdb::{RdbItem, RdbReader};
+use forebay_store::UnixMillis;
 use tracing::{error, warn};
 
 use super::head::Unreadable;
 use super::{FileHead, Snapshots, belongs_to_the_database, names};
 use crate::replication::Host;
 use crate::replication::aof::replay::LogReplay;
+use crate::replication::aof::uses::LogUses;
 
 pub(super) struct Reader<'r> {
     snapshots: &'r Snapshots,
@@ -58,8 +60,11 @@ impl<'r> Reader<'r> {
     }
 
     pub(super) fn read(&self, path: &Path, host: &dyn Host) -> Result<Contents, Unreadable> {
-        let (contents, positions) = (self.read_snapshot(path)?, self.head.positions.clone());
-        let Some((log, start)) = self.snapshots.log.as_ref().zip(self.head.log) else {
+        let (core, log) = (&self.snapshots.core, self.snapshots.log.as_ref().zip(self.head.log));
+        let uses = log.map(|(log, start)| log.uses(start.segment, &core.store)).transpose()?.unwrap_or_default();
+        let now = core.time_of_replicas(core.clock.unix_millis());
+        let (contents, positions) = (self.read_snapshot(path, &uses, now)?, self.head.positions.clone());
+        let Some((log, start)) = log else {
             return Ok(Contents { positions, ..contents });
         };
         let mut replay = LogReplay {
@@ -68,6 +73,9 @@ impl<'r> Reader<'r> {
             slots: self.wanted,
             accepts: &|db, key| self.accepts(db, key),
             saved_at: start.saved_at,
+            now,
+            uses: &uses,
+            records: 0,
             positions,
             interrupted: SlotSet::new(),
             changes: 0,
@@ -87,10 +95,10 @@ impl<'r> Reader<'r> {
         Ok(Contents { positions, changes, logged, ..contents })
     }
 
-    fn read_snapshot(&self, path: &Path) -> Result<Contents, Unreadable> {
+    fn read_snapshot(&self, path: &Path, uses: &LogUses, now: UnixMillis) -> Result<Contents, Unreadable> {
         let (mut reader, mut contents) = (RdbReader::new(File::open(path)?)?, Contents::default());
         let (core, mut lacks_functions) = (&self.snapshots.core, self.head.libraries.is_empty());
-        let (store, now) = (&core.store, self.head.log.map_or_else(|| core.clock.unix_millis(), |log| log.saved_at));
+        let (store, saved_at) = (&core.store, self.head.log.map_or(now, |log| log.saved_at));
         reader.build_for(store);
         while let Some(item) = reader.next_item()? {
             match item {
@@ -102,14 +110,15 @@ impl<'r> Reader<'r> {
                     if !self.wanted.contains(slot) {
                         continue;
                     }
-                    if deadline.is_some_and(|deadline| deadline <= now) {
+                    let is_needed = |deadline| deadline > saved_at && uses.is_needed(&store.key(db, slot, key), 0);
+                    if deadline.is_some_and(|deadline| deadline <= now && !is_needed(deadline)) {
                         contents.expired += 1;
                         continue;
                     }
                     if !self.accepts(db, key) {
                         continue;
                     }
-                    let mut keyspace = store.lock(slot, now);
+                    let mut keyspace = store.lock(slot, saved_at.min(now));
                     if core.member().is_none_or(|member| member.replication.is_being_restored(slot)) {
                         value.move_to(&mut keyspace, &store.key(db, slot, key), deadline);
                         contents.keys += 1;

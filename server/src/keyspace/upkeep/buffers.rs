@@ -1,4 +1,4 @@
-//! Forebay's own buffers give way before a client's key is evicted, or a write is refused.
+//! Forebay's own buffers give way when the [reserve](super::reserve) is short.
 //!
 //! All their budgets together are more than the keys usually leave. So when no loaded entry can make
 //! room, each buffer is cut down to a quarter of its budget. It costs what a full buffer costs: a
@@ -13,7 +13,7 @@ use forebay_store::UnixMillis;
 use super::Upkeep;
 use crate::redis::tracking;
 
-/// The least time between two cuts. A cache of clients' keys evicts all the time.
+/// The least time between two cuts. Each write asks for one while memory is short.
 const INTERVAL: UnixMillis = 10;
 
 /// Returns when the buffers are cut down, also if another thread does it.
@@ -24,6 +24,7 @@ pub(super) fn give_way(upkeep: &Upkeep, now: UnixMillis) {
     }
     *last = now;
     upkeep.cache.freshness.recent.give_way(upkeep.core.settings.maxmemory.load(Relaxed), Instant::now());
+    upkeep.cache.freshness.parts.give_way();
     // The table's invalidations go into the queues.
     tracking::give_way(&upkeep.tracking);
     upkeep.pubsub.channels.give_way();

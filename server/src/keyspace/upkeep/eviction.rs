@@ -1,43 +1,52 @@
-//! Evicts entries when they use more memory than they may.
+//! Evicts entries when their [`Pool`] is full.
 //!
-//! Requests that need memory evict entries themselves (`engine/gates.rs`). A background task is
+//! Requests that need memory evict entries themselves ([`room`](super::room)). A background task is
 //! needed if no client writes: after `CONFIG SET maxmemory` with a lower limit, or if resident
 //! memory exceeds `maxmemory` ([`resident`](super::resident)). The housekeeping thread notices that
 //! memory is short, and the first worker evicts entries between requests.
 //!
 //! In a cluster, the owner of a slot chooses the entries, and sends their removal to the replicas.
-//! [`shares`] decides which owner's turn it is.
+//! [`shares`] decides which owner's turn it is. A node that restores keys or gets a sync asks no
+//! other owner to evict.
 //!
 //! [`shares`]: mod@shares
 
 mod shares;
 
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use forebay_cluster::NodeNumber;
+use forebay_cluster::{NodeNumber, levels};
 use forebay_store::{EvictStep, EvictionObserver, EvictionScope, UnixMillis};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::{Upkeep, buffers};
+use super::{Upkeep, reserve};
 use crate::base::events::Classes;
 use crate::base::log_limit::LogLimit;
-use crate::base::{budget, memory, stall};
+use crate::base::{memory, stall};
 use crate::core::turns::{FIRST_WORKER, Pauses, TIME_SLICE};
 use crate::replication::{MemoryPressure, Replication};
+
+/// The two kinds of entries. Each has a limit of its own, and makes room only for its own kind.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Pool {
+    /// Clients' keys. Only their own bytes count for their [limit](crate::core::key_limit).
+    Keys,
+    /// Loaded entries. They get the memory that is free, so all allocated bytes count.
+    Loaded,
+}
 
 /// The state of a node's evictions.
 #[derive(Default)]
 pub struct Evictions {
     /// Notified when memory is short.
     needed: Notify,
-    /// Lock order: this lock, then a shard's.
-    shares: Mutex<Shares>,
-    /// True if the last request that has evicted could not make room.
+    /// For each pool. Lock order: this lock, then a shard's.
+    shares: [Mutex<Shares>; 2],
+    /// True if the last request that has evicted keys could not make room.
     pub(super) has_failed: AtomicBool,
     losses: LogLimit<1>,
     /// The last time at which clients' keys left no room for a loaded value.
@@ -60,16 +69,58 @@ pub(crate) struct Shares {
 /// Entries that are evicted between two checks of the clock.
 const STEP: usize = 16;
 
-/// While a node waits for the evictions of other owners, it may exceed its budget by one part in
+/// While a node waits for the evictions of other owners, it may exceed a limit by one part in
 /// this many. Beyond that, it evicts its own entries, and then those of its replicas.
 const SLACK: u64 = 32;
 
 /// The most entries that an owner evicts for one report of a replica. The replica reports again.
 const MOST_FOR_A_PEER: usize = 1024;
 
-/// Wakes the first worker if more memory is allocated than allowed.
+impl Pool {
+    const ALL: [Pool; 2] = [Pool::Keys, Pool::Loaded];
+
+    /// The bytes that count for the limit.
+    pub(super) fn used(self, upkeep: &Upkeep) -> u64 {
+        match self {
+            Pool::Keys => upkeep.core.key_bytes(),
+            Pool::Loaded => memory::used(),
+        }
+    }
+
+    pub(super) fn limit(self, upkeep: &Upkeep) -> u64 {
+        let settings = &upkeep.core.settings;
+        match self {
+            Pool::Keys => settings.key_limit.bytes(),
+            Pool::Loaded => settings.memory_budget().unwrap_or(u64::MAX),
+        }
+    }
+
+    /// The entries among which an eviction chooses at present. `None` if there are none.
+    fn scope(self, upkeep: &Upkeep) -> Option<EvictionScope> {
+        let scope = match self {
+            Pool::Keys => upkeep.core.key_scope(),
+            Pool::Loaded => Some(EvictionScope::Loaded),
+        };
+        scope.filter(|scope| upkeep.core.store.bytes(*scope) > 0)
+    }
+
+    /// True if the pool exceeds its limit, and has entries to evict.
+    fn is_full(self, upkeep: &Upkeep) -> bool {
+        self.used(upkeep) > self.limit(upkeep) && self.scope(upkeep).is_some()
+    }
+
+    /// The used bytes up to which this node waits for the evictions of other owners.
+    fn tolerated(self, upkeep: &Upkeep) -> u64 {
+        let limit = self.limit(upkeep);
+        // The buffers of a sync would otherwise cost the entries that it brings.
+        let is_syncing = self == Pool::Loaded && upkeep.core.settings.key_limit.is_syncing();
+        limit.saturating_add(if is_syncing { reserve::headroom(limit) / 2 } else { limit / SLACK })
+    }
+}
+
+/// Wakes the first worker if a pool is full.
 pub fn notify_if_short(upkeep: &Upkeep) {
-    if is_short(upkeep) {
+    if Pool::ALL.into_iter().any(|pool| is_short(upkeep, pool)) {
         upkeep.evictions.needed.notify_one();
     }
 }
@@ -79,21 +130,21 @@ pub async fn evict(upkeep: &Upkeep) -> ! {
     let mut pauses = Pauses::new(&upkeep.core, FIRST_WORKER);
     loop {
         upkeep.evictions.needed.notified().await;
-        while turn(upkeep) {
+        while Pool::ALL.map(|pool| turn(upkeep, pool)).contains(&true) {
             pauses.pause().await;
         }
     }
 }
 
 /// Evicts for one turn. Returns true if there is more to do.
-fn turn(upkeep: &Upkeep) -> bool {
+fn turn(upkeep: &Upkeep, pool: Pool) -> bool {
     let now = upkeep.core.clock.unix_millis();
     if upkeep.core.is_upkeep_paused(now) {
         return false;
     }
     let began = upkeep.core.clock.instant();
-    while is_short(upkeep) {
-        let step = step(upkeep, now, STEP, EvictionScope::All);
+    while is_short(upkeep, pool) {
+        let step = step(upkeep, pool, now, STEP);
         if step.evicted == 0 {
             return false;
         }
@@ -104,70 +155,56 @@ fn turn(upkeep: &Upkeep) -> bool {
     false
 }
 
-/// The allocated bytes, without those that a save or a transfer is about to free. An entry that is
-/// evicted during a save stays in memory until it is written.
-pub(super) fn used(upkeep: &Upkeep) -> u64 {
-    memory::used()
-        .saturating_sub((upkeep.core.store.snapshot_bytes() + budget::for_transfers()) as u64 + superseded(upkeep))
+fn is_short(upkeep: &Upkeep, pool: Pool) -> bool {
+    pool.is_full(upkeep) && pool.used(upkeep) > mark(upkeep, pool, upkeep.core.clock.unix_millis())
 }
 
-/// The bytes of the values that full syncs are about to replace.
-pub fn superseded(upkeep: &Upkeep) -> u64 {
-    upkeep.core.member().map_or(0, |member| member.replication.superseded_bytes())
-}
-
-fn is_short(upkeep: &Upkeep) -> bool {
-    let now = upkeep.core.clock.unix_millis();
-    upkeep
-        .core
-        .settings
-        .memory_budget()
-        .is_some_and(|budget| used(upkeep) > budget && used(upkeep) > mark(upkeep, budget, now))
-}
-
-/// The allocated bytes above which this node evicts entries itself. Call it only if they exceed
-/// `budget`, because it asks other owners to evict.
-pub fn mark(upkeep: &Upkeep, budget: u64, now: UnixMillis) -> u64 {
-    match shares(upkeep, now) {
-        Some(shares) if !shares.is_own_turn => budget + budget / SLACK,
-        _ => budget,
+/// The used bytes above which this node evicts entries itself. Call it only if they exceed the
+/// pool's limit, because it asks other owners to evict.
+pub(super) fn mark(upkeep: &Upkeep, pool: Pool, now: UnixMillis) -> u64 {
+    match shares(upkeep, pool, now) {
+        Some(shares) if !shares.is_own_turn || upkeep.core.settings.key_limit.is_syncing() => pool.tolerated(upkeep),
+        _ => pool.limit(upkeep),
     }
 }
 
-/// Evicts up to `entries` entries, to make room on this node. They are also within `widest`.
-pub fn step(upkeep: &Upkeep, now: UnixMillis, entries: usize, widest: EvictionScope) -> EvictStep {
-    let (scope, widest) = (scope(upkeep).min(widest), upkeep.core.eviction_limit().min(widest));
-    if buffers_make_room(upkeep, scope, now) {
-        return EvictStep::default();
-    }
-    let has_own = shares(upkeep, now).is_none_or(|shares| shares.has_own || shares.peers.is_empty());
+/// Evicts up to `entries` entries of the pool, to make room on this node.
+pub(super) fn step(upkeep: &Upkeep, pool: Pool, now: UnixMillis, entries: usize) -> EvictStep {
+    let Some(scope) = pool.scope(upkeep) else { return EvictStep { exhausted: true, ..EvictStep::default() } };
+    let has_own = shares(upkeep, pool, now).is_none_or(|shares| shares.has_own || shares.peers.is_empty());
     let serves = |slot| upkeep.core.roles.get(slot).serves();
-    let mut step = if has_own { evict_from(upkeep, serves, scope, now, entries) } else { EvictStep::default() };
-    let has_waited_enough =
-        || upkeep.core.settings.memory_budget().is_some_and(|budget| used(upkeep) > budget + budget / SLACK);
-    if step.evicted == 0 && !step.exhausted && has_waited_enough() {
+    let step = if has_own { evict_from(upkeep, serves, scope, now, entries) } else { EvictStep::default() };
+    if step.evicted == 0 && !step.exhausted && pool.used(upkeep) > pool.tolerated(upkeep) {
         // The owners are too slow.
-        step = evict_from(upkeep, |_| true, scope, now, entries);
-    }
-    if step.evicted == 0 && scope == EvictionScope::Loaded && scope < widest && (step.exhausted || has_waited_enough())
-    {
-        // Another thread has evicted the last loaded entry, or a save holds it.
-        step = evict_from(upkeep, serves, widest, now, entries);
+        return evict_from(upkeep, |_| true, scope, now, entries);
     }
     step
 }
 
+/// Evicts up to `entries` loaded entries without waiting for their owners. False if it has found none.
+pub(super) fn drop_loaded(upkeep: &Upkeep, now: UnixMillis, entries: usize) -> bool {
+    let serves = |slot| upkeep.core.roles.get(slot).serves();
+    let evicts = |may_evict: &dyn Fn(u16) -> bool| {
+        evict_from(upkeep, may_evict, EvictionScope::Loaded, now, entries).evicted > 0
+    };
+    evicts(&serves) || evicts(&|_| true)
+}
+
 /// The memory that `owner` should free on this node by evicting its entries.
 pub fn shortage(upkeep: &Upkeep, owner: NodeNumber) -> Option<MemoryPressure> {
-    let excess = used(upkeep).checked_sub(upkeep.core.settings.memory_budget()?)?;
-    let now = upkeep.core.clock.unix_millis();
-    if upkeep.core.is_upkeep_paused(now) || buffers_make_room(upkeep, scope(upkeep), now) {
-        return None;
-    }
-    // The changes of other owners fill this node's memory even if it has no clients.
-    notify_if_short(upkeep);
-    let shares = shares(upkeep, now).filter(|shares| shares.peers.contains(&owner))?;
-    Some(MemoryPressure { bytes: excess / shares::owners(&shares), scope: scope(upkeep) })
+    Pool::ALL.into_iter().filter(|pool| pool.is_full(upkeep)).find_map(|pool| {
+        let now = upkeep.core.clock.unix_millis();
+        if upkeep.core.is_upkeep_paused(now) {
+            return None;
+        }
+        // The changes of other owners fill this node's memory even if it has no clients.
+        notify_if_short(upkeep);
+        let is_asked = |shares: &MutexGuard<'_, Shares>| shares.peers.contains(&owner);
+        let shares =
+            shares(upkeep, pool, now).filter(is_asked).filter(|_| !upkeep.core.settings.key_limit.is_syncing())?;
+        let excess = pool.used(upkeep).checked_sub(pool.limit(upkeep))?;
+        Some(MemoryPressure { bytes: excess / shares::owners(&shares), scope: pool.scope(upkeep)? })
+    })
 }
 
 /// Evicts entries of this node's slots of which `peer` has replicas, to end the peer's shortage.
@@ -176,10 +213,13 @@ pub fn relieve(upkeep: &Upkeep, peer: NodeNumber, shortage: MemoryPressure) {
     let is_stored_there =
         |slot| topology.replicas(slot).chain(topology.syncing(slot)).any(|other| other.number == peer);
     let may_evict = |slot| upkeep.core.roles.get(slot).serves() && is_stored_there(slot);
+    let has_pools = upkeep.core.member().is_some_and(|member| member.has_level(levels::KEY_SHARE));
+    let scope =
+        if has_pools || !upkeep.core.store.has_loaded_entries() { shortage.scope } else { EvictionScope::Loaded };
     let (mut entries, mut bytes) = (0, 0);
     while bytes < shortage.bytes && entries < MOST_FOR_A_PEER {
         // The entries may be large, so the steps begin small.
-        let step = evict_from(upkeep, may_evict, shortage.scope, now, entries.clamp(1, STEP));
+        let step = evict_from(upkeep, may_evict, scope, now, entries.clamp(1, STEP));
         if step.evicted == 0 {
             return;
         }
@@ -188,33 +228,19 @@ pub fn relieve(upkeep: &Upkeep, peer: NodeNumber, shortage: MemoryPressure) {
     }
 }
 
-/// Cuts the node's own buffers down, unless loaded entries can go first. True if there is room then.
-fn buffers_make_room(upkeep: &Upkeep, scope: EvictionScope, now: UnixMillis) -> bool {
-    if scope != EvictionScope::All && upkeep.core.store.has_loaded_entries() {
-        return false;
-    }
-    buffers::give_way(upkeep, now);
-    upkeep.core.settings.memory_budget().is_none_or(|budget| used(upkeep) <= budget)
-}
-
-fn scope(upkeep: &Upkeep) -> EvictionScope {
-    let index = if upkeep.cache.has_parts() { upkeep.cache.freshness.parts.bytes() } else { 0 };
-    let of_policy = upkeep.core.store.eviction_scope(upkeep.core.settings.maxmemory.load(Relaxed), index);
-    of_policy.min(upkeep.core.eviction_limit())
-}
-
-/// The owners' recent shares of this node's memory. `None` if the node has no peers.
-fn shares(upkeep: &Upkeep, now: UnixMillis) -> Option<MutexGuard<'_, Shares>> {
+/// The owners' recent shares of the pool. `None` if the node has no peers, or nothing to evict.
+fn shares(upkeep: &Upkeep, pool: Pool, now: UnixMillis) -> Option<MutexGuard<'_, Shares>> {
+    let scope = pool.scope(upkeep)?;
     let member = upkeep.core.member().filter(|_| !upkeep.core.topology.load().is_alone())?;
     // Its holder may be waiting for the locks of a long script.
     let mut shares = loop {
-        match upkeep.evictions.shares.try_lock_for(TIME_SLICE) {
+        match upkeep.evictions.shares[pool as usize].try_lock_for(TIME_SLICE) {
             Some(shares) => break shares,
             None => stall::serve_others(),
         }
     };
     if shares::is_outdated(&shares, now) {
-        *shares = shares::count(upkeep, scope(upkeep), upkeep.core.clock.unix_millis());
+        *shares = shares::count(upkeep, scope, upkeep.core.clock.unix_millis());
         if !shares.peers.is_empty() {
             member.replication.report_shortage();
         }
@@ -232,6 +258,9 @@ fn evict_from(
     let mut observer =
         Observer { may_evict, upkeep, replication: upkeep.core.member().map(|member| &*member.replication) };
     let step = upkeep.core.store.evict_step_with(scope, now, entries, &mut rand::random::<u64>, &mut observer);
+    if scope != EvictionScope::Loaded && step.evicted > 0 {
+        upkeep.core.settings.key_limit.note_eviction(step.bytes as u64);
+    }
     if step.persistent > 0 && upkeep.evictions.losses.allows(Instant::now()) {
         warn!(
             policy = %upkeep.core.store.settings().policy(),

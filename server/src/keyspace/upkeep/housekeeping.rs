@@ -9,12 +9,11 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use forebay_cluster::SLOT_COUNT;
 use forebay_tasks::Tasks;
 use tracing::warn;
 
-use super::{Upkeep, eviction, expiry, history, resident};
-use crate::base::{budget, memory, stall};
+use super::{Upkeep, eviction, expiry, history, reserve, resident};
+use crate::base::{memory, stall};
 use crate::core::packing::Governor;
 use crate::redis::clients::Order;
 use crate::redis::tracking::listen;
@@ -74,12 +73,13 @@ fn check_periodically(upkeep: &Upkeep, stopped: &Receiver<!>) {
             resident.run(upkeep);
             expiry::notify_if_due(upkeep, CHECK_INTERVAL);
             eviction::notify_if_short(upkeep);
+            reserve::check(upkeep);
             tracking::shrink_table(&upkeep.tracking);
             close_idle(upkeep);
             close_stalled(upkeep);
         }
-        if !upkeep.core.store.has_lent() && !is_restoring(upkeep) {
-            budget::end_round();
+        if !upkeep.core.gates.is_restoring.load(Relaxed) {
+            upkeep.core.settings.key_limit.end_round(upkeep.core.key_bytes());
         }
         tracking::clear_up(&upkeep.tracking);
         pubsub::clear_up(&upkeep.pubsub);
@@ -92,15 +92,6 @@ fn check_periodically(upkeep: &Upkeep, stopped: &Receiver<!>) {
         let _timeout_or_end = stopped.recv_timeout(CHECK_INTERVAL);
         starvation.run(upkeep, due.elapsed());
     }
-}
-
-/// True while slots that may have been loaded from disk lack an owner. Choosing one takes memory for a moment.
-fn is_restoring(upkeep: &Upkeep) -> bool {
-    let lacks_owner = || {
-        let topology = upkeep.core.topology.load();
-        (0..SLOT_COUNT).any(|slot| topology.owner_index(slot).is_none())
-    };
-    budget::for_transfers() > 0 && (upkeep.core.gates.is_restoring.load(Relaxed) || lacks_owner())
 }
 
 /// Closes clients that have been idle for longer than the setting `timeout`. As in Redis, clients

@@ -5,18 +5,15 @@
 //! [`compaction`] closes them.
 //!
 //! Background tasks do this work. But if the sizes of values change, clients can cause holes faster
-//! than a background task closes them. Then the requests that evict entries help, in proportion to
-//! the evicted bytes.
+//! than a background task closes them. Then the requests that evict entries or add keys help, in
+//! proportion to their bytes.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_store::EvictionPolicy;
-
-use super::eviction::superseded;
 use super::{Upkeep, compaction};
+use crate::base::memory;
 use crate::base::memory::Resident;
-use crate::base::{budget, memory};
 use crate::core::turns::TIME_SLICE;
 
 /// Resident memory may exceed the limit by this percentage. The target is 10 %, and the last
@@ -110,9 +107,15 @@ pub(super) fn after_eviction(upkeep: &Upkeep, bytes: u64) {
     }
 }
 
+/// Lets a write help if too much memory is resident. Call it whenever the keys have grown by a step.
+pub(super) fn after_growth(upkeep: &Upkeep) {
+    help(upkeep, CHECKED_EVERY);
+}
+
 fn help(upkeep: &Upkeep, evicted: u64) {
     // Counting the empty pages takes longer the more memory there is.
-    if memory::resident() <= Room::lowest_mark(upkeep.core.settings.maxmemory.load(Relaxed)) {
+    let limit = upkeep.core.settings.maxmemory.load(Relaxed);
+    if limit == 0 || memory::resident() <= Room::lowest_mark(limit) {
         return;
     }
     let resident = compaction::resident(upkeep);
@@ -128,29 +131,25 @@ fn help(upkeep: &Upkeep, evicted: u64) {
     }
 }
 
-/// Adjusts the part of `maxmemory` that may not be allocated.
+/// Adjusts the part of `maxmemory` that loaded entries leave free.
 fn withhold(upkeep: &Upkeep, room: Option<Room>, resident: &Resident) {
     if !upkeep.core.settings.lowering.is_recent(upkeep.core.clock.unix_millis()) {
-        let passing = (budget::for_transfers() + upkeep.core.store.snapshot_bytes()) as u64 + superseded(upkeep);
-        let resident = &Resident { total: resident.total.saturating_sub(passing), ..*resident };
         let before = upkeep.core.settings.withheld.load(Relaxed);
         upkeep.core.settings.withheld.store(room.map_or(0, |room| room.withheld(resident, before)), Relaxed);
     }
 }
 
 impl Room {
-    /// `None` without a limit. Under `noeviction`, no room is reserved for the program,
-    /// because the node would always refuse writes before the limit.
+    /// `None` without a limit.
     fn of(upkeep: &Upkeep, resident: &Resident) -> Option<Room> {
         let limit = upkeep.core.settings.maxmemory.load(Relaxed);
-        let evicts = upkeep.core.store.settings().policy() != EvictionPolicy::NoEviction;
-        (limit > 0).then(|| Room::new(limit, resident.program, if evicts { MOST_RESERVED_PERCENT } else { 0 }))
+        (limit > 0).then(|| Room::new(limit, resident.program))
     }
 
-    fn new(limit: u64, program: u64, most_reserved_percent: u64) -> Room {
+    fn new(limit: u64, program: u64) -> Room {
         let percent = |share| limit / 100 * share;
         let needed = program + percent(SLACK_PERCENT).max(LEAST_SLACK);
-        let reserved = needed.saturating_sub(percent(PERCENT_OVER)).min(percent(most_reserved_percent));
+        let reserved = needed.saturating_sub(percent(PERCENT_OVER)).min(percent(MOST_RESERVED_PERCENT));
         let beyond = needed.max(percent(PERCENT_OVER) + reserved);
         Room { limit, reserved, ceiling: (limit - reserved).saturating_add(beyond), slack: beyond - program }
     }
@@ -177,7 +176,7 @@ impl Room {
 
     /// The bytes that must stay unallocated. `before` is the result of the previous call.
     ///
-    /// The resident bytes above the ceiling are withheld, too, under any policy. The result
+    /// The resident bytes above the ceiling are withheld, too. The result
     /// approaches this number by one step in each call, and steps down are a quarter as large as
     /// steps up. Holes below the ceiling do not count, because an eviction itself causes holes.
     fn withheld(&self, resident: &Resident, before: u64) -> u64 {
@@ -202,25 +201,24 @@ mod tests {
     #[test]
     fn ceiling_and_reserve_stay_within_a_tenth_of_large_limits() {
         for limit in [256 * MIB, 1024 * MIB, 64 << 30] {
-            let room = Room::new(limit, PROGRAM, MOST_RESERVED_PERCENT);
+            let room = Room::new(limit, PROGRAM);
             assert!(room.ceiling <= limit + limit / 10 && room.reserved <= limit / 10, "{room:?}");
             assert_eq!(limit - room.reserved + PROGRAM + room.slack, room.ceiling);
             assert_eq!(room.excess(&resident(Room::lowest_mark(limit), 0)), 0);
         }
-        assert_eq!(Room::new(1024 * MIB, PROGRAM, MOST_RESERVED_PERCENT).reserved, 0);
-        assert_eq!(Room::new(256 * MIB, PROGRAM, 0).reserved, 0);
+        assert_eq!(Room::new(1024 * MIB, PROGRAM).reserved, 0);
     }
 
     #[test]
     fn the_program_does_not_use_up_a_small_limit() {
-        let room = Room::new(MIB, PROGRAM, MOST_RESERVED_PERCENT);
+        let room = Room::new(MIB, PROGRAM);
         assert!(room.withheld(&resident(PROGRAM + 2 * MIB, 0), 0) < MIB / 10);
         assert_eq!(room.excess(&resident(PROGRAM + 2 * MIB, 0)), 0);
     }
 
     #[test]
     fn requests_compact_longer_when_resident_memory_is_far_above_its_ceiling() {
-        let room = Room::new(256 * MIB, PROGRAM, MOST_RESERVED_PERCENT);
+        let room = Room::new(256 * MIB, PROGRAM);
         let time = |above, evicted| room.time_to_help(&resident(room.ceiling + above, 0), evicted);
         assert_eq!([time(MIB, CHECKED_EVERY), time(8 * MIB, 64 * MIB)], [TIME_SLICE, 2 * TIME_SLICE]);
         assert_eq!(time(9 * MIB, CHECKED_EVERY), Duration::from_millis(3));
@@ -228,7 +226,7 @@ mod tests {
 
     #[test]
     fn withheld_bytes_follow_resident_memory_within_bounds() {
-        let room = Room::new(1024 * MIB, PROGRAM, MOST_RESERVED_PERCENT);
+        let room = Room::new(1024 * MIB, PROGRAM);
         let settled = |resident, start| (0..1000).fold(start, |before, _| room.withheld(&resident, before));
         assert_eq!(room.withheld(&resident(2048 * MIB, 0), 0), 16 * MIB);
         assert_eq!(settled(resident(2048 * MIB, 0), 0), 256 * MIB);

@@ -3,10 +3,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use forebay_store::{EvictionPolicy, EvictionScope, UnixMillis};
+use forebay_store::UnixMillis;
 use tracing::warn;
 
-use super::{Upkeep, eviction, resident};
+use super::eviction::Pool;
+use super::{Upkeep, buffers, eviction, reserve, resident};
 use crate::base::memory;
 
 /// Entries that are evicted between two checks of memory. With fewer, more time would go into
@@ -18,38 +19,63 @@ const EVICTIONS_IN_A_ROW: usize = 16;
 /// the rest.
 const EVICTIONS_PER_REQUEST: usize = 1024;
 
-/// While eviction is under way, memory may exceed `maxmemory` by one sixteenth of it before writes
-/// are refused. Eviction itself needs memory at first, because it remembers evicted keys with some
-/// two bytes each. Also, after a large value was stored, the entries that one request evicts may be
-/// too small to make enough room.
+/// While eviction is under way, a pool may exceed its limit by one sixteenth of it before new entries
+/// are refused. After a large value was stored, the entries that one request evicts may be too small
+/// to make enough room.
 const OVERSHOOT: u64 = 16;
 
-/// Evicts entries until memory is below `maxmemory`, but at most [`EVICTIONS_PER_REQUEST`]. Returns
-/// true if there is room.
+/// True if so much memory is allocated that loaded entries must go.
 #[inline]
-pub(crate) fn make_room(upkeep: &Upkeep, now: UnixMillis) -> bool {
-    match upkeep.core.settings.memory_budget() {
-        None => true,
-        Some(budget) => memory::used() <= budget || evict(upkeep, budget, now),
-    }
+pub(crate) fn is_tight(upkeep: &Upkeep) -> bool {
+    upkeep.core.settings.memory_budget().is_some_and(|budget| memory::used() > budget)
 }
 
-/// As [`make_room`], for a loaded value, which is not stored if there is no room. It displaces
-/// clients' keys only under a policy that treats both kinds alike.
+/// Frees memory while it [is tight](is_tight): loaded entries first, and then the node's buffers.
+/// Returns true if there is room for another loaded entry.
+#[cold]
+pub(crate) fn loosen(upkeep: &Upkeep, now: UnixMillis) -> bool {
+    if upkeep.core.store.has_loaded_entries() {
+        return evict_to_mark(upkeep, Pool::Loaded, now);
+    }
+    if reserve::is_short(upkeep) {
+        buffers::give_way(upkeep, now);
+    }
+    false
+}
+
+/// Evicts keys until they are within their limit, but at most [`EVICTIONS_PER_REQUEST`]. Returns true
+/// if there is room for further keys.
 #[inline]
-pub(crate) fn make_room_for_load(upkeep: &Upkeep, now: UnixMillis) -> bool {
-    upkeep
-        .core
-        .settings
-        .memory_budget()
-        .is_none_or(|budget| memory::used() <= budget || evict_for_load(upkeep, budget, now))
+pub(crate) fn make_room_for_keys(upkeep: &Upkeep, now: UnixMillis) -> bool {
+    !upkeep.core.settings.key_limit.is_check_due(upkeep.core.key_bytes()) || check_keys(upkeep, now)
 }
 
 #[cold]
-fn evict_for_load(upkeep: &Upkeep, budget: u64, now: UnixMillis) -> bool {
-    let spares_keys = upkeep.core.store.settings().policy() == EvictionPolicy::VolatileLrfu;
-    let has_room =
-        evict_to_mark(upkeep, budget, now, if spares_keys { EvictionScope::Loaded } else { EvictionScope::All });
+fn check_keys(upkeep: &Upkeep, now: UnixMillis) -> bool {
+    if upkeep.core.settings.key_limit.note_check(upkeep.core.key_bytes()) {
+        resident::after_growth(upkeep);
+        return true;
+    }
+    let has_room = evict_to_mark(upkeep, Pool::Keys, now);
+    upkeep.evictions.has_failed.store(!has_room, Relaxed);
+    has_room
+}
+
+/// True if the last call of [`make_room_for_keys`] has failed, and the keys still exceed their limit. A
+/// script asks this, because it cannot evict under its locks.
+pub(crate) fn is_full(upkeep: &Upkeep) -> bool {
+    upkeep.evictions.has_failed.load(Relaxed) && Pool::Keys.used(upkeep) > Pool::Keys.limit(upkeep)
+}
+
+/// As [`make_room_for_keys`], for a loaded value, which is not stored if there is no room.
+#[inline]
+pub(crate) fn make_room_for_load(upkeep: &Upkeep, now: UnixMillis) -> bool {
+    !is_tight(upkeep) || loosen_for_load(upkeep, now)
+}
+
+#[cold]
+fn loosen_for_load(upkeep: &Upkeep, now: UnixMillis) -> bool {
+    let has_room = loosen(upkeep, now);
     if !has_room && !upkeep.core.store.has_loaded_entries() {
         *upkeep.evictions.crowded_out_at.lock() = Some(Instant::now());
         if upkeep.evictions.crowding.allows(Instant::now()) {
@@ -61,25 +87,11 @@ fn evict_for_load(upkeep: &Upkeep, budget: u64, now: UnixMillis) -> bool {
     has_room
 }
 
-/// True if the last call of [`make_room`] has failed, and memory is still short. A script asks
-/// this, because it cannot evict under its locks.
-pub(crate) fn is_full(upkeep: &Upkeep) -> bool {
-    upkeep.evictions.has_failed.load(Relaxed)
-        && upkeep.core.settings.memory_budget().is_some_and(|budget| eviction::used(upkeep) > budget)
-}
-
-#[cold]
-fn evict(upkeep: &Upkeep, budget: u64, now: UnixMillis) -> bool {
-    let has_room = evict_to_mark(upkeep, budget, now, EvictionScope::All);
-    upkeep.evictions.has_failed.store(!has_room, Relaxed);
-    has_room
-}
-
 /// Evicts a little more than necessary, so that the next requests need not evict.
-fn evict_to_mark(upkeep: &Upkeep, budget: u64, now: UnixMillis, widest: EvictionScope) -> bool {
-    let (mut evicted, before, mark) = (0, eviction::used(upkeep), eviction::mark(upkeep, budget, now));
-    while eviction::used(upkeep) > mark && evicted < EVICTIONS_PER_REQUEST {
-        let step = eviction::step(upkeep, now, EVICTIONS_IN_A_ROW, widest);
+fn evict_to_mark(upkeep: &Upkeep, pool: Pool, now: UnixMillis) -> bool {
+    let (mut evicted, mut bytes, mark) = (0, 0, eviction::mark(upkeep, pool, now));
+    while pool.used(upkeep) > mark && evicted < EVICTIONS_PER_REQUEST {
+        let step = eviction::step(upkeep, pool, now, EVICTIONS_IN_A_ROW);
         if step.evicted == 0 {
             // If evictable entries are rare, a later step finds them.
             if step.exhausted {
@@ -88,10 +100,15 @@ fn evict_to_mark(upkeep: &Upkeep, budget: u64, now: UnixMillis, widest: Eviction
             break;
         }
         evicted += step.evicted;
+        bytes += step.bytes as u64;
     }
-    let (limit, used) = (upkeep.core.settings.maxmemory.load(Relaxed), eviction::used(upkeep));
     if evicted > 0 {
-        resident::after_eviction(upkeep, before.saturating_sub(used));
+        resident::after_eviction(upkeep, bytes);
     }
-    used <= limit.max(upkeep.core.settings.lowering.tolerated(used)) + limit / OVERSHOOT
+    let (settings, used) = (&upkeep.core.settings, pool.used(upkeep));
+    let limit = match pool {
+        Pool::Keys => pool.limit(upkeep).max(settings.lowering.tolerated(used)),
+        Pool::Loaded => settings.maxmemory.load(Relaxed),
+    };
+    used <= limit.saturating_add(limit / OVERSHOOT)
 }

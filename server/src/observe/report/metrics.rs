@@ -17,6 +17,7 @@ use crate::base::telemetry::per_worker::{BUCKETS, CommandTotals};
 use crate::base::{memory, process};
 use crate::cache::freshness::meter::samples::{AGES, Place, Verdict};
 use crate::command::table::Table;
+use crate::core::key_limit::share_of;
 use crate::core::member::LocalMember;
 use crate::node::Node;
 use families::{Families, histogram, labels_of};
@@ -93,10 +94,12 @@ fn process(node: &Node, families: &mut Families) {
     let certificates = node.telemetry.certificates.iter().map(|it| (labels_of(&[("of", it.key())]), it.0 as f64));
     let help = "The Unix time at which a certificate of the process expires.";
     families.gauges("forebay_certificate_expiry_timestamp_seconds", help, certificates);
-    let help = "Bytes of memory: allocated now, the peak since the start, resident, and the limit (0 for none).";
+    let help = "Bytes of memory: allocated now, the peak since the start, resident, and the limit (0 for none). `keys` and \
+                `key_limit` are those of clients' keys alone.";
     let limit = node.settings.maxmemory.load(Relaxed);
     let kinds =
         [("allocated", memory::used()), ("peak", memory::peak()), ("resident", memory::resident()), ("limit", limit)];
+    let kinds = kinds.into_iter().chain([("keys", node.key_bytes()), ("key_limit", share_of(limit))]);
     let kinds = kinds.map(|(kind, bytes)| (labels_of(&[("kind", kind)]), bytes as f64));
     families.gauges("forebay_memory_bytes", help, kinds);
 }
@@ -157,6 +160,7 @@ fn store(node: &Node, families: &mut Families) {
         ),
         ("forebay_expirations_total", "Entries removed because they had expired.", counters.expired),
         ("forebay_evictions_total", "Entries removed because memory was short.", counters.evicted),
+        ("forebay_key_evictions_total", "Evicted keys that clients had written.", counters.evicted_of_clients),
         (
             "forebay_persistent_evictions_total",
             "Evicted keys that had no ttl and cannot be loaded again.",

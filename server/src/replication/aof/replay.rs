@@ -7,9 +7,10 @@ use forebay_cluster::files::ReadError;
 use forebay_cluster::state::{Position, SlotSet};
 use forebay_journal::segments;
 use forebay_resp::Args;
-use forebay_store::{MAX_PREFETCHED, UnixMillis};
+use forebay_store::{Key, MAX_PREFETCHED, Store, UnixMillis};
 
 use super::AppendOnlyLog;
+use super::uses::LogUses;
 use crate::replication::effect::{Effect, Record};
 use crate::replication::frames::whole_records;
 use crate::replication::{Host, Replication};
@@ -22,9 +23,13 @@ pub struct LogReplay<'r> {
     pub slots: &'r SlotSet,
     /// False for a key of a database that must not be restored.
     pub accepts: &'r dyn Fn(u16, &[u8]) -> bool,
-    /// The time of the snapshot. An entry that has expired since must stay, because a logged command may
-    /// have used it, or extended its life.
+    /// The time of the snapshot, at which no entry of the files has expired.
     pub saved_at: UnixMillis,
+    /// An entry that has expired by this time is dropped after its last use.
+    pub now: UnixMillis,
+    pub uses: &'r LogUses,
+    /// The records that were read so far.
+    pub records: u64,
     /// For each slot, the position of its content. The default if it has none.
     pub positions: Vec<Position>,
     /// The slots of which the log lacks changes.
@@ -48,7 +53,22 @@ pub enum ReplayError {
 }
 
 impl AppendOnlyLog {
-    /// Applies the segments from `first` on. No entry may expire meanwhile. Blocks.
+    /// Reads the segments from `first` on, to prepare their replay. Blocks.
+    ///
+    /// # Errors
+    /// When a segment cannot be read.
+    pub fn uses(&self, first: u64, store: &Store) -> Result<LogUses, ReplayError> {
+        let (mut uses, Some(end)) = (LogUses::default(), self.files.lock().end(first)) else {
+            return Ok(LogUses::default());
+        };
+        segments::read(&self.directory, first, end, |frame| {
+            uses.add_frame(store, frame);
+            Ok::<(), ReplayError>(())
+        })?;
+        Ok(uses)
+    }
+
+    /// Applies the segments from `first` on. Active expiry must be off meanwhile. Blocks.
     ///
     /// # Errors
     /// See [`ReplayError`].
@@ -67,6 +87,7 @@ impl LogReplay<'_> {
             let keys: ArrayVec<_, MAX_PREFETCHED> = named.map(|(slot, db, name)| store.key(db, slot, name)).collect();
             store.prefetch(&keys);
             for record in next {
+                self.records += 1;
                 self.apply(&Record::read(record).or(Err(ReplayError::Malformed))?)?;
             }
         }
@@ -98,7 +119,8 @@ impl LogReplay<'_> {
             Record::Effect { sequence, effect, .. } => {
                 (current.sequence, self.changes) = (*sequence, self.changes + 1);
                 let name = effect.key().filter(|(db, name)| (self.accepts)(*db, name));
-                match (effect, name.map(|(db, name)| store.key(db, slot, name))) {
+                let key = name.map(|(db, name)| store.key(db, slot, name));
+                match (effect, key) {
                     (Effect::Flush { db }, _) => keyspace.clear_slot(slot, *db),
                     (Effect::Together { .. }, _) => return Err(ReplayError::Malformed),
                     (_, None) => {}
@@ -111,6 +133,12 @@ impl LogReplay<'_> {
                         let left = keyspace.peek(&key).map(|entry| entry.value().lasting_size() as u64);
                         self.differences += u64::from(left != Some(*size));
                     }
+                }
+                let has_expired = |key: &Key<'_>| keyspace.times(key).deadline.is_some_and(|at| at <= self.now);
+                if let Some(key) = key.filter(|key| has_expired(key) && !self.uses.is_needed(key, self.records)) {
+                    drop(keyspace);
+                    // A lookup removes an expired entry.
+                    store.lock(slot, self.now).presence(&key);
                 }
             }
             _ => return Err(ReplayError::Malformed),

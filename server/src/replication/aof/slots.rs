@@ -26,9 +26,6 @@ use crate::replication::slot_log::SlotLog;
 /// A larger buffer for records is freed after use. In bytes.
 const KEPT_SCRATCH: usize = 64 << 10;
 
-/// The elements from which the size of a collection is estimated.
-const SAMPLES: usize = 16;
-
 thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
@@ -226,7 +223,7 @@ impl AppendOnlyLog {
         let mut fits = records.len() <= room;
         keyspace.visit_slot(slot, SlotCursor::default(), &mut |entry| {
             if fits && self.takes(&entry) {
-                fits = records.len() + entry.allocated(SAMPLES) <= room;
+                fits = records.len() + entry.allocated() <= room;
                 if fits {
                     Writer::put(&mut records, slot, position.sequence, entry.db(), entry.key()).value(|out| {
                         entry.encode(out);

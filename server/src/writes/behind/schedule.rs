@@ -121,10 +121,11 @@ impl Schedule {
     ///
     /// # Errors
     /// The reason, as a part of a sentence.
-    pub(crate) fn check_room(&self, key: &[u8], bytes: u64) -> Result<(), String> {
+    pub(crate) fn check_room(&self, key: &[u8], bytes: u64, is_memory_short: bool) -> Result<(), String> {
         /// The approximate memory of a pending key besides its value, in the store and the journal.
         const BYTES_OF_KEY: usize = 256;
-        let budget = budget::PENDING_WRITES.up_to(usize::MAX);
+        let budget =
+            if is_memory_short { budget::PENDING_WRITES.reduced() } else { budget::PENDING_WRITES }.up_to(usize::MAX);
         let (max_bytes, max_keys) = (self.max_bytes.min(budget as u64), MAX_KEYS.min(budget.div_ceil(BYTES_OF_KEY)));
         let before = self.by_key.get(key).map(|planned| planned.bytes);
         let total = self.bytes - self.oversized_bytes + bytes;
@@ -311,7 +312,7 @@ mod tests {
     #[test]
     fn a_write_must_fit_unless_it_shrinks_a_record() {
         let mut schedule = Schedule::new(100);
-        let fits = |schedule: &Schedule, key: &str, bytes| schedule.check_room(key.as_bytes(), bytes).is_ok();
+        let fits = |schedule: &Schedule, key: &str, bytes| schedule.check_room(key.as_bytes(), bytes, false).is_ok();
         assert!(fits(&schedule, "a", 100) && !fits(&schedule, "a", 101));
         schedule.add("from a journal".into(), 500, Instant::now());
         schedule.add("a".into(), 60, Instant::now());

@@ -11,6 +11,7 @@ use forebay_store::{Expiry, FillOutcome, KEPT, Keyspace};
 use super::state::record;
 use super::{LINGER_TIME, owner_since, put_absent, replay};
 use crate::base::error::CommandError;
+use crate::keyspace::upkeep::reserve;
 use crate::writes::store::{AcceptedChange, After, OriginWrite};
 use crate::writes::turns::Turn;
 use crate::writes::{Writes, scratch};
@@ -58,7 +59,8 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<AcceptedChan
     }
     let mut known = record(&mut writes.core.lock_slot(key.slot()), &key);
     let mut next = next_record(writes, known.as_ref(), is_unclaimed.then(Version::default), change);
-    let room = behind.schedule.lock().check_room(&change.key, next.weight(&change.key));
+    let room =
+        behind.schedule.lock().check_room(&change.key, next.weight(&change.key), reserve::is_short(&writes.upkeep));
     room.map_err(|reason| CommandError::from(format!("ORIGINBEHIND the write is refused: {reason}")))?;
     let mut encoded = next.encode();
     journal.append(change.key.clone(), next.version(), encoded.clone()).await.map_err(|reason| refused(&reason))?;

@@ -45,9 +45,6 @@ impl LentEntry {
     /// Values from about this many bytes on are worth moving in pieces.
     pub const HUGE: usize = 1 << 20;
 
-    /// The number of elements from which a value's size is estimated.
-    pub const SAMPLES: usize = 16;
-
     /// `None` for a key that is cached as absent.
     pub fn value(&self) -> Option<ValueRef<'_>> {
         ValueRef::of(self.entry.value())

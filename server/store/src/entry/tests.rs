@@ -110,13 +110,13 @@ fn check(entry: &Entry, key: &[u8], meta: &Meta, content: &Content) {
     assert_eq!(Content::of(entry), *content);
     let object = match content {
         Content::Big(bytes) => BigString::Unique(bytes.clone()).allocated(),
-        Content::Large(fields) => table_with(*fields).allocated(None),
+        Content::Large(fields) => table_with(*fields).allocated(),
         _ => 0,
     };
     let fixed = 8 + if key.len() > 255 { 4 } else { 0 } + key.len();
     let fields = meta.deadline.map_or(0, |_| 8) + meta.fill.map_or(0, |fill| 8 + filled_len(&fill));
     let value = content.len() + if content.len() > 255 { 4 } else { 0 };
-    assert_eq!(entry.allocated(None), crate::allocated_size(fixed + fields + value) + object);
+    assert_eq!(entry.allocated(), crate::allocated_size(fixed + fields + value) + object);
     let stale_for = meta.fill.map_or(0, |fill| i64::from(fill.stale_for_ms));
     assert_eq!(entry.dead_at(), meta.deadline.map(|deadline| deadline.saturating_add(stale_for).min(NEVER - 1)));
 }
@@ -238,5 +238,5 @@ fn a_refresh_beyond_the_limit_is_moved_to_the_limit() {
 #[test]
 fn a_small_entry_fits_in_32_bytes() {
     let value = Value::Short { bytes: b"12345678", raw: false };
-    assert_eq!(Entry::new(b"user:1234567890", &Meta::default(), value).allocated(None), 32);
+    assert_eq!(Entry::new(b"user:1234567890", &Meta::default(), value).allocated(), 32);
 }

@@ -25,9 +25,9 @@ const ENTRIES_PER_ROW: usize = 64;
 const DUE_WEIGHT: usize = 1024;
 /// A step gives up after this many shards in a row without an eviction. The next step tries again.
 const MAX_FAILED_TRIES: usize = 32;
-/// `allkeys-lrfu` evicts persistent keys only if the expendable entries have at most one part
-/// in this many of the memory limit.
-const EXPENDABLE_SHARE: u64 = 10;
+/// `allkeys-lrfu` evicts persistent keys only if the keys with a deadline have at most one part in
+/// this many of the memory limit.
+const VOLATILE_SHARE: u64 = 10;
 
 /// The result of one step of eviction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,31 +50,30 @@ impl EvictStep {
 }
 
 impl Store {
-    /// The entries among which the policy chooses at present, with a memory limit of `limit` bytes.
-    /// `attached` are the bytes outside the store that the expendable entries cause.
-    pub fn eviction_scope(&self, limit: u64, attached: u64) -> EvictionScope {
-        let expendable = || self.cells().iter().map(ShardCell::expendable_bytes).sum::<u64>();
+    /// The keys among which the policy chooses at present, with a memory limit of `limit` bytes.
+    pub fn key_scope(&self, limit: u64) -> Option<EvictionScope> {
         match self.settings().policy() {
-            EvictionPolicy::AllKeysLrfu if expendable() > (limit / EXPENDABLE_SHARE).saturating_sub(attached) => {
-                EvictionScope::Expendable
+            EvictionPolicy::AllKeysLrfu if self.bytes(EvictionScope::Volatile) > limit / VOLATILE_SHARE => {
+                Some(EvictionScope::Volatile)
             }
-            EvictionPolicy::VolatileLrfu if self.has_loaded_entries() => EvictionScope::Loaded,
-            policy => policy.scope(),
+            policy => policy.key_scope(),
         }
     }
 
     /// True if an entry in [`EvictionScope::Loaded`] is left.
+    #[inline]
     pub fn has_loaded_entries(&self) -> bool {
-        self.cells().iter().any(|cell| cell.evictable(EvictionScope::Loaded) > 0)
+        self.bytes(EvictionScope::Loaded) > 0
     }
 
-    /// Evicts up to `budget` entries from the whole scope of the current policy. Call it again as
+    /// Evicts up to `budget` loaded entries, or keys if there is no loaded entry. Call it again as
     /// long as memory is short. `random` must return 64 random bits.
     pub fn evict_step(&self, now: UnixMillis, budget: usize, random: &mut impl FnMut() -> u64) -> EvictStep {
-        self.evict_step_with(EvictionScope::All, now, budget, random, &mut ())
+        let scope = if self.has_loaded_entries() { EvictionScope::Loaded } else { EvictionScope::Keys };
+        self.evict_step_with(scope, now, budget, random, &mut ())
     }
 
-    /// As [`Self::evict_step`], but only entries that are also in `scope`, and with an observer.
+    /// As [`Self::evict_step`], for the entries in `scope` that the policy allows, and with an observer.
     pub fn evict_step_with(
         &self,
         scope: EvictionScope,
@@ -85,7 +84,17 @@ impl Store {
     ) -> EvictStep {
         let mut step = EvictStep::default();
         let policy = self.settings().policy();
-        let scope = scope.min(policy.scope());
+        let scope = match policy.key_scope() {
+            _ if scope == EvictionScope::Loaded => scope,
+            Some(allowed) => {
+                if allowed.includes(scope) {
+                    scope
+                } else {
+                    allowed
+                }
+            }
+            None => return EvictStep { exhausted: true, ..step },
+        };
         let context = AccessContext { now, settings: self.settings(), seed: 0 };
         let mut failed_tries = 0;
         while step.evicted < budget && !step.has_freed_much() && failed_tries < MAX_FAILED_TRIES {
@@ -120,11 +129,8 @@ impl Store {
             0 => mean_entries / ENTRIES_PER_ROW,
             due => due,
         };
-        // The LRFU policies alternate between two scopes. A trial must not begin anew each time.
-        let mean_entries = match scope {
-            EvictionScope::All => mean_entries,
-            _ => self.cells().iter().map(ShardCell::entries).sum::<usize>() / held.len(),
-        };
+        // Evictions alternate between the scopes. A trial must not begin anew each time.
+        let mean_entries = self.cells().iter().map(ShardCell::entries).sum::<usize>() / held.len();
         Some(PickedShard { shard, in_a_row: in_a_row.clamp(1, MAX_IN_A_ROW), mean_entries })
     }
 }

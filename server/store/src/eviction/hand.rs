@@ -123,12 +123,12 @@ mod tests {
         let filter = |scope| SlotFilter { scope, may_evict: |_| true };
         let (mut hand, mut passed) = (Hand::default(), std::collections::HashMap::new());
         while passed.len() < 1_000 {
-            hand.prefetch_buckets(&shard, &filter(EvictionScope::All), 7);
-            hand.prefetch_entries(&shard, &filter(EvictionScope::All), 7);
+            hand.prefetch_buckets(&shard, &filter(EvictionScope::Keys), 7);
+            hand.prefetch_entries(&shard, &filter(EvictionScope::Keys), 7);
             let mut note = |db, slot, entry: &Entry| *passed.entry((db, slot, entry.key().to_vec())).or_insert(0) += 1;
-            assert!(hand.pass(&shard, &filter(EvictionScope::All), &mut note));
+            assert!(hand.pass(&shard, &filter(EvictionScope::Keys), &mut note));
         }
         assert!(passed.values().all(|times| *times == 1));
-        assert!(!hand.pass(&shard, &filter(EvictionScope::Expendable), |_, _, _| ()), "nothing has a deadline");
+        assert!(!hand.pass(&shard, &filter(EvictionScope::Volatile), |_, _, _| ()), "nothing has a deadline");
     }
 }

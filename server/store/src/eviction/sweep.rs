@@ -77,8 +77,8 @@ impl Shard {
     ) {
         let policy = context.settings.policy();
         let kept = self.sweep.take().filter(|sweep| sweep.policy == policy);
-        let mut sweep = kept.unwrap_or_else(|| Box::new(ClockSweep::new(policy, self, context)));
-        sweep.scope = scope.min(policy.scope());
+        let mut sweep = kept.unwrap_or_else(|| Box::new(ClockSweep::new(policy, scope, self, context)));
+        sweep.scope = scope;
         sweep.prepare(self, context);
         sweep.prefetch(self, budget, observer);
         sweep.buckets_passed = 0;
@@ -91,8 +91,8 @@ impl Shard {
             sweep.ghosts.remember(victim.hash, policy.ghost_uses(victim.access, context));
             let evicted = self.evict_located(&victim, observer);
             step.evicted += 1;
-            step.persistent += usize::from(victim.scope == EvictionScope::All);
-            step.bytes += evicted.weight();
+            step.persistent += usize::from(victim.scope == EvictionScope::Keys);
+            step.bytes += evicted.allocated();
             garbage.add(evicted);
             if step.has_freed_much() {
                 break;
@@ -161,7 +161,7 @@ impl Shard {
     /// may be returned.
     fn locate(&self, db: u16, slot: u16, trace: u64) -> Option<LocatedEntry> {
         let (database, slot, seed) = (self.database(db)?, usize::from(slot), self.seed());
-        let (mut hash, mut access, mut scope) = (0, 0, EvictionScope::All);
+        let (mut hash, mut access, mut scope) = (0, 0, EvictionScope::Keys);
         let place = database.table(slot).find(trace, |entry| {
             hash = seed.hash(entry.key());
             let found = hash & TRACE == trace;
@@ -190,16 +190,17 @@ impl Shard {
         observer.evicted(self.slot(located.slot), located.db, evicted.key());
         self.watch.changed(self.slot(located.slot), evicted.key());
         self.counters.evicted += 1;
-        self.counters.evicted_persistent += u64::from(located.scope == EvictionScope::All);
+        self.counters.evicted_of_clients += u64::from(located.scope != EvictionScope::Loaded);
+        self.counters.evicted_persistent += u64::from(located.scope == EvictionScope::Keys);
         evicted
     }
 }
 
 impl ClockSweep {
-    fn new(policy: EvictionPolicy, shard: &Shard, context: &AccessContext<'_>) -> Self {
+    fn new(policy: EvictionPolicy, scope: EvictionScope, shard: &Shard, context: &AccessContext<'_>) -> Self {
         ClockSweep {
             policy,
-            scope: policy.scope(),
+            scope,
             hand: Hand::default(),
             entries_to_pass: 0,
             buckets_passed: 0,
@@ -278,7 +279,7 @@ impl ClockSweep {
     fn any_newcomer(&mut self, shard: &Shard, may_evict: &impl Fn(u16) -> bool) -> Option<LocatedEntry> {
         let probation = std::iter::from_fn(|| self.probation.pop());
         let mut found = probation.filter_map(|newcomer| shard.locate(newcomer.db, newcomer.slot, newcomer.trace()));
-        found.find(|newcomer| newcomer.scope <= self.scope && may_evict(shard.slot(newcomer.slot)))
+        found.find(|newcomer| self.scope.includes(newcomer.scope) && may_evict(shard.slot(newcomer.slot)))
     }
 
     /// Lets the hand pass further entries, and adds the lowest-scored ones to the pool. Returns
@@ -305,7 +306,7 @@ impl ClockSweep {
             self.buckets_passed += 1;
             let mut passed = 0;
             let found = self.hand.pass(shard, &filter, |db, slot, entry| {
-                let is_in_scope = filter.scope == EvictionScope::All || EvictionScope::of(entry) <= filter.scope;
+                let is_in_scope = filter.scope.includes(EvictionScope::of(entry));
                 if is_in_scope && !policy.is_on_probation(entry.access(), since, context) {
                     passed += 1;
                     pool.consider(policy.score(entry, context), db, slot, || shard.seed().hash(entry.key()));
@@ -331,7 +332,7 @@ impl ClockSweep {
             shard.prefetch_slot(candidate.db, candidate.slot.into());
             let Some(located) = shard.locate(candidate.db, candidate.slot, candidate.hash & TRACE) else { continue };
             let score = shard.score(self.policy, &located, context);
-            let may_go = located.scope <= self.scope && may_evict(shard.slot(located.slot));
+            let may_go = self.scope.includes(located.scope) && may_evict(shard.slot(located.slot));
             if score <= candidate.score && may_go {
                 return Some((located, score));
             }
@@ -352,7 +353,7 @@ impl ClockSweep {
     ) -> Option<LocatedEntry> {
         let newcomer = self.next_newcomer(shard)?;
         let stays = self.policy.outranks(shard.score(self.policy, &newcomer, context), lowest, context);
-        if stays || newcomer.scope > self.scope || !may_evict(shard.slot(newcomer.slot)) {
+        if stays || !self.scope.includes(newcomer.scope) || !may_evict(shard.slot(newcomer.slot)) {
             shard.end_probation(self.policy, &newcomer);
             return None;
         }

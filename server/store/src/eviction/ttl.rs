@@ -1,5 +1,5 @@
 //! The entry with the nearest deadline is evicted first. But loaded entries without a deadline come
-//! before all others, in the order of their last use, because they are only copies.
+//! before those with one, in the order of their last use.
 
 use super::lru::Lru;
 use super::{AccessContext, Algorithm};

@@ -207,7 +207,7 @@ fn many_expired_fields_are_hidden_at_once_and_freed_in_small_steps() {
     let key = key(&store);
     set_fields(&mut store.lock(SLOT, START), &key, 0..1, None);
     set_fields(&mut store.lock(SLOT, START), &key, 1..5_001, Some(START + 10));
-    let usage = |now| store.lock(SLOT, now).peek(&key).map(|entry| (entry.value().size(), entry.memory_usage(None)));
+    let usage = |now| store.lock(SLOT, now).peek(&key).map(|entry| (entry.value().size(), entry.memory_usage()));
     let (_, full) = usage(START).unwrap();
     let (fields, hidden) = usage(START + 10).unwrap();
     assert!(fields == 1 && hidden > full * 9 / 10, "{fields} fields, {hidden} of {full} bytes");

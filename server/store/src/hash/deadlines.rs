@@ -96,8 +96,8 @@ impl FieldDeadlines {
     }
 
     /// As [`RankedMembers::allocated`].
-    pub(super) fn allocated(&self, samples: Option<usize>) -> usize {
-        self.ranked.allocated(samples)
+    pub(super) fn allocated(&self) -> usize {
+        self.ranked.allocated()
     }
 
     pub(super) fn compact(&mut self, visit: &mut Visit<'_>) {

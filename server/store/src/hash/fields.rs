@@ -8,17 +8,19 @@ use crate::allocation::allocated_size;
 use crate::compaction::Visit;
 use crate::key::HashSeed;
 use crate::same_bytes::same_bytes;
-use crate::table::Table;
+use crate::table::{INDEX_BYTES, Table};
 use crate::varint::{decode_varint, encode_varint};
 
 pub(crate) struct FieldTable {
     table: Table<FieldRecord>,
+    /// The allocated bytes of all records.
+    bytes: usize,
     seed: HashSeed,
 }
 
 impl FieldTable {
     pub(crate) fn new(seed: HashSeed) -> Self {
-        FieldTable { table: Table::new(), seed }
+        FieldTable { table: Table::new(), bytes: 0, seed }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -33,12 +35,13 @@ impl FieldTable {
     pub(crate) fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
         let hash = self.seed.hash(field);
         let known = self.table.find(hash, |record| same_bytes(record.field(), field));
+        let new = FieldRecord::new(field, value, &mut self.bytes);
         if let Some(record) = known.and_then(|place| self.table.at_mut(place)) {
-            *record = FieldRecord::new(field, value);
+            std::mem::replace(record, new).free(&mut self.bytes);
             return false;
         }
         let seed = self.seed;
-        self.table.insert(hash, FieldRecord::new(field, value), |record| seed.hash(record.field()));
+        self.table.insert(hash, new, |record| seed.hash(record.field()));
         true
     }
 
@@ -47,14 +50,15 @@ impl FieldTable {
         let (hash, seed) = (self.seed.hash(field), self.seed);
         let is_new = self.table.find(hash, |record| same_bytes(record.field(), field)).is_none();
         if is_new {
-            self.table.insert(hash, FieldRecord::new(field, value), |record| seed.hash(record.field()));
+            let new = FieldRecord::new(field, value, &mut self.bytes);
+            self.table.insert(hash, new, |record| seed.hash(record.field()));
         }
         is_new
     }
 
     pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
         let place = self.table.find(self.seed.hash(field), |record| same_bytes(record.field(), field));
-        place.and_then(|place| self.table.remove(place)).is_some()
+        place.and_then(|place| self.table.remove(place)).map(|record| record.free(&mut self.bytes)).is_some()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
@@ -86,12 +90,10 @@ impl FieldTable {
         copy
     }
 
-    /// Allocated bytes, without those of this value. The size of the records is estimated from
-    /// `samples` fields. With `None`, all fields are counted.
-    pub(crate) fn allocated(&self, samples: Option<usize>) -> usize {
-        let looked_at = samples.unwrap_or(usize::MAX).clamp(1, self.len().max(1));
-        let sampled: usize = self.table.iter().take(looked_at).map(FieldRecord::allocated).sum();
-        self.table.allocated() + sampled * self.len() / looked_at
+    /// Allocated bytes, without those of this value.
+    #[inline]
+    pub(crate) fn allocated(&self) -> usize {
+        self.bytes + self.len() * INDEX_BYTES
     }
 }
 
@@ -110,7 +112,8 @@ impl FieldTable {
         loop {
             cursor = self.table.compact(cursor, visit, |record, visit| {
                 if visit.must_move(record.start.as_ptr(), record.allocated()) {
-                    *record = FieldRecord::new(record.field(), record.value());
+                    let moved = FieldRecord::new(record.field(), record.value(), &mut self.bytes);
+                    std::mem::replace(record, moved).free(&mut self.bytes);
                 }
             });
             if cursor == 0 {
@@ -131,11 +134,13 @@ unsafe impl Send for FieldRecord {}
 unsafe impl Sync for FieldRecord {}
 
 impl FieldRecord {
-    fn new(field: &[u8], value: &[u8]) -> Self {
+    /// Adds the record's bytes to `total`.
+    fn new(field: &[u8], value: &[u8], total: &mut usize) -> Self {
         let (field_len, field_len_len) = encode_varint(length(field));
         let (value_len, value_len_len) = encode_varint(length(value));
         let parts = [&field_len[..field_len_len], &value_len[..value_len_len], field, value];
         let layout = layout_for(parts.iter().map(|part| part.len()).sum());
+        *total += layout.size();
         // SAFETY: there are two varints, so the size is not zero.
         let start = NonNull::new(unsafe { alloc(layout) }).unwrap_or_else(|| handle_alloc_error(layout));
         let mut at = start;
@@ -147,6 +152,12 @@ impl FieldRecord {
             }
         }
         FieldRecord { start }
+    }
+
+    /// Drops the record, and subtracts its bytes from `total`.
+    #[inline]
+    fn free(self, total: &mut usize) {
+        *total -= self.allocated();
     }
 
     fn field(&self) -> &[u8] {

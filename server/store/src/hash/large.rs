@@ -164,9 +164,9 @@ impl LargeHash {
     }
 
     /// As [`FieldTable::allocated`], with the deadlines and the hidden fields.
-    pub(crate) fn allocated(&self, samples: Option<usize>) -> usize {
-        let of_deadlines = |deadlines: &FieldDeadlines| DEADLINES_BLOCK + deadlines.allocated(samples);
-        self.fields.allocated(samples) + self.deadlines.as_deref().map_or(0, of_deadlines)
+    pub(crate) fn allocated(&self) -> usize {
+        let of_deadlines = |deadlines: &FieldDeadlines| DEADLINES_BLOCK + deadlines.allocated();
+        self.fields.allocated() + self.deadlines.as_deref().map_or(0, of_deadlines)
     }
 
     /// As [`FieldTable::compact`].

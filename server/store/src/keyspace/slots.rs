@@ -12,7 +12,6 @@ use crate::entry_ref::ValueRef;
 use crate::key::Key;
 use crate::object_type::ObjectType;
 use crate::shard::Shard;
-use crate::table::Table;
 
 /// The position of a walk through a slot's entries. A walk starts at `SlotCursor::default()`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +32,6 @@ impl SlotCursor {
 pub struct VisitedEntry<'e> {
     db: u16,
     entry: &'e Entry,
-    table: &'e Table<Entry>,
 }
 
 /// Properties of a key's entry. Two nodes compare them to find out whether they have the same
@@ -81,9 +79,9 @@ impl<'e> VisitedEntry<'e> {
         ValueRef::of(self.entry.value()).map(|value| value.object_type())
     }
 
-    /// As [`EntryRef::memory_usage`](crate::EntryRef::memory_usage).
-    pub fn allocated(&self, samples: usize) -> usize {
-        self.entry.allocated(Some(samples)) + self.table.allocated().div_ceil(self.table.len())
+    /// Allocated bytes of the entry and its value.
+    pub fn allocated(&self) -> usize {
+        self.entry.allocated()
     }
 
     /// As [`Keyspace::encode`].
@@ -116,10 +114,9 @@ impl Keyspace<'_> {
         loop {
             let mut goes_on = true;
             cursor.position = shard.database(cursor.db).map_or(0, |database| {
-                let table = database.table(index);
-                table.scan(cursor.position, |entry| {
+                database.table(index).scan(cursor.position, |entry| {
                     if entry.dead_at().is_none_or(|at| at > now) && !entry.has_only_expired_fields(now) {
-                        goes_on &= visit(VisitedEntry { db: cursor.db, entry, table });
+                        goes_on &= visit(VisitedEntry { db: cursor.db, entry });
                     }
                 })
             });
@@ -160,8 +157,6 @@ impl Keyspace<'_> {
     /// progress stay valid and can store their results afterwards. A caller that must prevent this
     /// has to invalidate the loads itself, as [`Store::flush_slots`](crate::Store::flush_slots)
     /// does.
-    ///
-    /// This takes about 20 ns per entry, because each entry must be subtracted from the counts.
     pub fn clear_slot(&mut self, slot: u16, db: Option<u16>) {
         let (number, index) = (self.store.placement().shard(slot), self.store.placement().index(slot));
         let shard = self.shards.get_mut(number).unwrap_or_else(|| not_locked_slot(slot));

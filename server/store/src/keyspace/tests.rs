@@ -405,12 +405,12 @@ fn memory_usage_is_the_allocated_size() {
     let small = store.key(0, SLOT, b"user:1234567890");
     keyspace.set_string(&small, b"12345678xy", Expiry::None);
     // An entry of 33 bytes in a block of 40 bytes, and the only bucket of the slot's index.
-    assert_eq!(keyspace.peek(&small).unwrap().memory_usage(None), 40 + 64);
+    assert_eq!(keyspace.peek(&small).unwrap().memory_usage(), 40 + 64);
     let big = store.key(0, SLOT, b"big");
     keyspace.set_string(&big, &[b'x'; 5000], Expiry::None);
     // The entry, its `BigString`, the buffer of that string, and half of the bucket, which the two
     // keys share.
-    assert_eq!(keyspace.peek(&big).unwrap().memory_usage(None), 24 + 40 + 5120 + 32);
+    assert_eq!(keyspace.peek(&big).unwrap().memory_usage(), 24 + 40 + 5120 + 32);
 }
 
 #[test]

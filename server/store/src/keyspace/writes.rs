@@ -38,7 +38,10 @@ impl Keyspace<'_> {
             return Some(value);
         };
         let access = settings.policy().touched(entry.access(), &context);
+        let before = entry.size();
         entry.overwrite(&Meta { access, deadline: None, fill: None }, value);
+        let after = entry.size();
+        shard.note_size(key, before, after);
         None
     }
 

@@ -99,8 +99,12 @@ impl Chunk {
         fetch_line(ends.end);
     }
 
+    pub(super) fn capacity(&self) -> usize {
+        self.buffer.capacity()
+    }
+
     pub(super) fn allocated(&self) -> usize {
-        allocated_size(self.buffer.capacity())
+        allocated_size(self.capacity())
     }
 
     pub(super) fn compact(&mut self, visit: &mut Visit<'_>) {

@@ -16,11 +16,12 @@ use crate::prefetch::fetch_line;
 /// of them under a lock takes too long.
 const MOST_COMPACTED: usize = 512;
 
-#[derive(Clone)]
 pub(crate) struct Chunks {
     /// No chunk is empty.
     chunks: VecDeque<Chunk>,
     len: usize,
+    /// The allocated bytes of all chunks.
+    bytes: usize,
     /// The bytes that the elements would take in a listpack of Redis. `None` if clients see the
     /// encoding `quicklist`. As in Redis, it changes back to `listpack` only when the list has
     /// become much smaller than the limit.
@@ -31,7 +32,15 @@ impl Chunks {
     /// A list of `len` packed elements.
     pub(super) fn new(packed: &[u8], len: usize) -> Chunks {
         let chunks = (len > 0).then(|| Chunk::new(packed.to_vec(), len)).into_iter().collect();
-        Chunks { chunks, len, listpack_bytes: Some(listpack::size_of_all(Packed::new(packed))) }
+        Chunks::of(chunks, len, Some(listpack::size_of_all(Packed::new(packed))))
+    }
+
+    fn of(chunks: VecDeque<Chunk>, len: usize, listpack_bytes: Option<usize>) -> Chunks {
+        Chunks { bytes: chunks.iter().map(Chunk::allocated).sum(), chunks, len, listpack_bytes }
+    }
+
+    pub(crate) fn duplicate(&self) -> Chunks {
+        Chunks::of(self.chunks.clone(), self.len, self.listpack_bytes)
     }
 
     /// True if clients see the encoding `quicklist`.
@@ -70,18 +79,29 @@ impl Chunks {
         let has_room = |chunk: &Chunk| limits.allow(chunk.packed().len() + added, chunk.len() + 1);
         let is_full = self.chunks.get(chunk).is_some_and(|chunk| !has_room(chunk));
         if is_full && (1..self.chunks[chunk].len()).contains(&within) {
-            let split = self.chunks[chunk].split_off(within);
-            self.chunks.insert(chunk + 1, split);
+            let split = counting(&mut self.bytes, &mut self.chunks[chunk], |chunk| chunk.split_off(within));
+            self.add_chunk(chunk + 1, split);
         }
         let next = chunk + usize::from(within > 0);
         for (number, within) in [(chunk, within), (next, 0)] {
             if let Some(chunk) = self.chunks.get_mut(number).filter(|chunk| has_room(chunk)) {
-                return chunk.insert(within, element);
+                return counting(&mut self.bytes, chunk, |chunk| chunk.insert(within, element));
             }
         }
         let neighbours = next.saturating_sub(1)..self.chunks.len().min(next + 1);
-        self.chunks.range_mut(neighbours).for_each(Chunk::trim);
-        self.chunks.insert(next, Chunk::of(element));
+        for chunk in self.chunks.range_mut(neighbours) {
+            counting(&mut self.bytes, chunk, Chunk::trim);
+        }
+        self.add_chunk(next, Chunk::of(element));
+    }
+
+    fn add_chunk(&mut self, number: usize, chunk: Chunk) {
+        self.bytes += chunk.allocated();
+        self.chunks.insert(number, chunk);
+    }
+
+    fn take_chunk(&mut self, number: usize) -> Option<Chunk> {
+        self.chunks.remove(number).inspect(|chunk| self.bytes -= chunk.allocated())
     }
 
     pub(super) fn remove(&mut self, range: Range<usize>, limits: ListLimits) {
@@ -93,9 +113,9 @@ impl Chunks {
             let chunk = &mut self.chunks[number];
             let removed = left.min(chunk.len() - within);
             if removed == chunk.len() {
-                self.chunks.remove(number);
+                self.take_chunk(number);
             } else {
-                chunk.remove(within..within + removed);
+                counting(&mut self.bytes, chunk, |chunk| chunk.remove(within..within + removed));
             }
             left -= removed;
             self.len -= removed;
@@ -123,12 +143,10 @@ impl Chunks {
         depth == 1
     }
 
-    /// Allocated bytes. The size of the chunks is estimated from `samples` chunks. With `None`, all
-    /// chunks are counted.
-    pub(crate) fn allocated(&self, samples: Option<usize>) -> usize {
-        let looked_at = samples.unwrap_or(usize::MAX).clamp(1, self.chunks.len().max(1));
-        let sampled: usize = self.chunks.iter().take(looked_at).map(Chunk::allocated).sum();
-        allocated_size(self.chunks.capacity() * size_of::<Chunk>()) + sampled * self.chunks.len() / looked_at
+    /// Allocated bytes, without those of this value.
+    #[inline]
+    pub(crate) fn allocated(&self) -> usize {
+        self.bytes + self.chunks.capacity() * size_of::<Chunk>()
     }
 
     /// Moves each memory block that the store's compaction has chosen ([`crate::compaction`]).
@@ -170,10 +188,21 @@ impl Chunks {
         let (Some(first), Some(second)) = (self.chunks.get(before), self.chunks.get(number)) else { return };
         let (bytes, len) = (first.packed().len() + second.packed().len(), first.len() + second.len());
         if limits.allow(2 * bytes, 2 * len) {
-            let second = self.chunks.remove(number).expect("the chunk was found above");
-            self.chunks[before].append(&second);
+            let second = self.take_chunk(number).expect("the chunk was found above");
+            counting(&mut self.bytes, &mut self.chunks[before], |chunk| chunk.append(&second));
         }
     }
+}
+
+/// Changes a chunk, and updates the `total` of allocated bytes.
+#[inline]
+fn counting<R>(total: &mut usize, chunk: &mut Chunk, change: impl FnOnce(&mut Chunk) -> R) -> R {
+    let before = chunk.capacity();
+    let result = change(chunk);
+    if chunk.capacity() != before {
+        *total = *total + chunk.allocated() - allocated_size(before);
+    }
+    result
 }
 
 /// Iterates over the elements of several chunks, from either end.

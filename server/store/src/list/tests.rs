@@ -151,7 +151,7 @@ fn a_queue_uses_memory_for_its_present_elements_only() {
             remove(&mut list, if grows_at_back { 0..1 } else { len..len + 1 });
         }
         let CollectionView::Large(list) = list.view() else { panic!("{len} elements fit into an entry") };
-        let allocated = list.allocated(None);
+        let allocated = list.allocated();
         assert!(allocated < 2 * 8 * len, "{allocated} bytes for {len} elements of 8 bytes");
     }
 }

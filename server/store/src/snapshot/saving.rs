@@ -40,37 +40,18 @@ pub(crate) struct Saving {
     awaited: Vec<u64>,
     /// The snapshot is reading the values of this many of the first `awaited`.
     lent: usize,
-    /// This shard's share of [`Backlog::removed`].
-    removed_bytes: usize,
 }
 
 /// Entries that belong to the snapshot.
 pub(super) enum Kept {
-    Entry {
-        db: u16,
-        slot: u16,
-        entry: Entry,
-    },
-    Table {
-        db: u16,
-        slot: u16,
-        table: Box<(Table<Entry>, Progress)>,
-    },
-    /// Follows the entries of a slot that was emptied.
-    Dropped {
-        _counted: Arc<()>,
-    },
+    Entry { db: u16, slot: u16, entry: Entry },
+    Table { db: u16, slot: u16, table: Box<(Table<Entry>, Progress)> },
 }
 
 /// The memory that writes have caused in all shards during a snapshot.
 #[derive(Default)]
 pub(crate) struct Backlog {
     bytes: AtomicUsize,
-    /// The bytes of [`HEAVY`] values that only the snapshot still has, mostly after their eviction.
-    /// They do not count for the limit, because a single one can exceed it.
-    removed: AtomicUsize,
-    /// Shared with each [`Kept::Dropped`].
-    dropped: Arc<()>,
     limit: AtomicUsize,
     is_overrun: AtomicBool,
 }
@@ -92,9 +73,6 @@ impl SnapshotState {
     pub(super) fn take_back(&mut self) {
         if let Some(saving) = &mut self.saving {
             saving.awaited.drain(..std::mem::take(&mut saving.lent));
-            if saving.awaited.is_empty() {
-                saving.backlog.removed.fetch_sub(std::mem::take(&mut saving.removed_bytes), Relaxed);
-            }
         }
     }
 
@@ -107,8 +85,7 @@ impl SnapshotState {
 impl Shard {
     pub(super) fn begin_snapshot(&mut self, now: UnixMillis, backlog: Arc<Backlog>) {
         assert!(self.snapshot.saving.is_none(), "a store has one snapshot at a time");
-        let saving =
-            Saving { now, backlog, kept: Vec::new(), kept_bytes: 0, awaited: Vec::new(), lent: 0, removed_bytes: 0 };
+        let saving = Saving { now, backlog, kept: Vec::new(), kept_bytes: 0, awaited: Vec::new(), lent: 0 };
         self.snapshot = SnapshotState { is_watching: true, is_unchanged: true, saving: Some(Box::new(saving)) };
         self.set_unsaved(|db| Some(Unsaved::new(db)));
     }
@@ -141,12 +118,7 @@ impl Shard {
         if self.snapshot.is_watching
             && let Some(entry) = self.database(db).and_then(|database| database.table(slot).at(place))
         {
-            let (hash, weight) = (self.seed().hash(entry.key()), entry.weight());
-            self.keep_for_snapshot(db, slot, hash);
-            if let Some(saving) = self.snapshot.saving.as_mut().filter(|saving| saving.awaited.contains(&hash)) {
-                saving.removed_bytes += weight;
-                saving.backlog.removed.fetch_add(weight, Relaxed);
-            }
+            self.keep_for_snapshot(db, slot, self.seed().hash(entry.key()));
         }
     }
 
@@ -169,14 +141,6 @@ impl Shard {
     /// Empties a slot's table, if the snapshot still needs it.
     pub(crate) fn hand_table_to_snapshot(&mut self, db: u16, index: usize) {
         self.snapshot.note_change();
-        self.hand_over_unsaved(db, index);
-        if let Some(saving) = self.snapshot.saving.as_mut().filter(|it| !it.kept.is_empty() || it.lent > 0) {
-            saving.kept.pop_if(|last| matches!(last, Kept::Dropped { .. }));
-            saving.kept.push(Kept::Dropped { _counted: Arc::clone(&saving.backlog.dropped) });
-        }
-    }
-
-    fn hand_over_unsaved(&mut self, db: u16, index: usize) {
         let Some((unsaved, _)) = self.database_mut(db).and_then(|database| database.unsaved_table(index)) else {
             return;
         };
@@ -212,7 +176,9 @@ impl Shard {
             return false;
         }
         self.before_write(key);
+        // The snapshot may know a renamed value by its former key.
         self.snapshot.saving.as_ref().is_some_and(|saving| saving.awaited.contains(&key.hash()))
+            || self.find(key).is_some_and(|entry| entry.is_shared() && entry.allocated() > HEAVY)
     }
 
     /// Takes one step of the walk. Small entries are visited, and large ones are kept. Returns false
@@ -247,10 +213,10 @@ impl Shard {
                         return;
                     }
                     if entry.is_large() && !entry.is_filled() {
-                        *bytes += entry.weight().min(HEAVY);
+                        *bytes += entry.allocated().min(HEAVY);
                         return saving.keep(saved_db, slot, seed.hash(entry.key()), entry);
                     }
-                    *bytes += entry.weight();
+                    *bytes += entry.allocated();
                     visit(saved_db, slot, entry);
                 });
                 if cursor == 0 {
@@ -269,7 +235,7 @@ impl Shard {
 
 impl Saving {
     fn keep(&mut self, db: u16, slot: u16, hash: u64, entry: &mut Entry) {
-        let weight = entry.weight();
+        let weight = entry.allocated();
         let bytes = size_of::<Kept>() + if weight > HEAVY { 0 } else { weight };
         self.awaited.extend((weight > HEAVY).then_some(hash));
         self.kept_bytes += bytes;
@@ -282,17 +248,8 @@ impl Backlog {
     /// Empties the backlog. No shard may be part of a snapshot.
     pub(super) fn reset(&self, limit: usize) {
         self.bytes.store(0, Relaxed);
-        self.removed.store(0, Relaxed);
         self.limit.store(limit, Relaxed);
         self.is_overrun.store(false, Relaxed);
-    }
-
-    pub(super) fn total(&self) -> usize {
-        self.bytes.load(Relaxed) + self.removed.load(Relaxed)
-    }
-
-    pub(super) fn has_dropped(&self) -> bool {
-        Arc::strong_count(&self.dropped) > 1
     }
 
     pub(super) fn is_overrun(&self) -> bool {

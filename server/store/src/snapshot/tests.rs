@@ -201,14 +201,3 @@ fn many_large_values_in_one_slot_do_not_fill_the_limit() {
     while step(&mut snapshot, &mut content, || ()) {}
     assert_eq!(content.len(), 400);
 }
-
-/// Otherwise eviction would go on, because it seems to free nothing.
-#[test]
-fn the_bytes_of_removed_entries_are_known_until_they_are_read() {
-    let store = filled();
-    let ((mut snapshot, ()), mut content) = (store.snapshot(NOW, NO_LIMIT, || ()), Content::new());
-    perform(&store, &Action::Remove((1, 0), 301));
-    assert!(store.snapshot_bytes() > 2 * 100_000 + 299 * 24);
-    while step(&mut snapshot, &mut content, || ()) {}
-    assert_eq!(store.snapshot_bytes(), 0);
-}

@@ -12,24 +12,29 @@ use crate::allocation::allocated_size;
 use crate::compaction::Visit;
 use crate::key::HashSeed;
 use crate::same_bytes::same_bytes;
-use crate::table::Table;
+use crate::table::{INDEX_BYTES, Table};
 use crate::varint::{decode_varint, encode_varint};
 
 /// Compaction does not move the memory of a set with more members than this, because visiting all
 /// of them under a lock takes too long.
 const MOST_COMPACTED: usize = 512;
 
+/// The usual bytes of the ranking for each member: a pointer, in a leaf that is two thirds full.
+const RANKING_BYTES: usize = 12;
+
 pub(crate) struct RankedMembers {
     /// Owns the records. Each of them is also in `ranking`.
     table: Table<Record>,
     /// In ascending order of scores. Members with the same score are in the order of their bytes.
     ranking: Ranking<RecordRef>,
+    /// The allocated bytes of all records.
+    bytes: usize,
     seed: HashSeed,
 }
 
 impl RankedMembers {
     pub(crate) fn new(seed: HashSeed) -> Self {
-        RankedMembers { table: Table::new(), ranking: Ranking::new(), seed }
+        RankedMembers { table: Table::new(), ranking: Ranking::new(), bytes: 0, seed }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -84,6 +89,7 @@ impl RankedMembers {
             return Some(before);
         }
         let (record, seed) = (Record::new(member, score), self.seed);
+        self.bytes += record.0.layout().size();
         self.rank_record(record.0);
         self.table.insert(seed.hash(member), record, |other| seed.hash(other.0.member()));
         None
@@ -94,6 +100,7 @@ impl RankedMembers {
         let place = self.table.find(self.seed.hash(member), |record| same_bytes(record.0.member(), member))?;
         let record = self.table.at(place)?.0;
         self.ranking.remove(self.rank_of(record));
+        self.bytes -= record.layout().size();
         // The record is freed after its score was read.
         let removed = self.table.remove(place)?;
         Some(removed.0.score())
@@ -103,6 +110,7 @@ impl RankedMembers {
     pub(crate) fn remove_range(&mut self, ranks: Range<usize>) {
         for _ in ranks.clone() {
             let record = self.ranking.remove(ranks.start);
+            self.bytes -= record.layout().size();
             let place = self.table.find(self.seed.hash(record.member()), |other| other.0 == record);
             let _freed = place.and_then(|place| self.table.remove(place));
         }
@@ -116,12 +124,10 @@ impl RankedMembers {
         copy
     }
 
-    /// Allocated bytes. The size of the records is estimated from `samples` members. With `None`,
-    /// all members are counted.
-    pub(crate) fn allocated(&self, samples: Option<usize>) -> usize {
-        let looked_at = samples.unwrap_or(usize::MAX).clamp(1, self.len().max(1));
-        let sampled: usize = self.table.iter().take(looked_at).map(|record| record.0.layout().size()).sum();
-        self.table.allocated() + self.ranking.allocated() + sampled * self.len() / looked_at
+    /// Allocated bytes, without those of this value.
+    #[inline]
+    pub(crate) fn allocated(&self) -> usize {
+        self.bytes + self.len() * (INDEX_BYTES + RANKING_BYTES)
     }
 
     /// Moves the set to new memory, if the store's compaction has chosen one of its blocks

@@ -83,11 +83,6 @@ impl<R: Copy> Ranking<R> {
         RecordRange { ranking: self, range, front: &[], back: &[] }
     }
 
-    /// Allocated bytes, without those of this value.
-    pub(super) fn allocated(&self) -> usize {
-        self.root.allocated()
-    }
-
     /// The leaf that has the record at position `at`, and the record's position in it.
     fn leaf(&self, mut at: usize) -> (&[R], usize) {
         let mut node = &self.root;
@@ -197,17 +192,6 @@ impl<R: Copy> Node<R> {
                     merge(children, number);
                 }
                 removed
-            }
-        }
-    }
-
-    fn allocated(&self) -> usize {
-        use crate::allocation::allocated_size;
-        match self {
-            Node::Leaf(records) => allocated_size(records.capacity() * size_of::<R>()),
-            Node::Inner(children) => {
-                let own = allocated_size(children.capacity() * size_of::<Child<R>>());
-                own + children.iter().map(|child| child.node.allocated()).sum::<usize>()
             }
         }
     }

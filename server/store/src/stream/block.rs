@@ -12,6 +12,7 @@
 use std::ops::RangeInclusive;
 
 use super::StreamId;
+use crate::allocation::allocated_size;
 use crate::compaction::Visit;
 use crate::varint::{put_number, put_string, string_len, take_number, take_string};
 
@@ -60,6 +61,10 @@ impl Block {
 
     pub(super) fn size(&self) -> usize {
         self.bytes.len()
+    }
+
+    pub(super) fn allocated(&self) -> usize {
+        allocated_size(self.bytes.capacity())
     }
 
     pub(super) fn has_room(&self, fields: &[&[u8]], limits: BlockLimits) -> bool {
@@ -117,7 +122,9 @@ impl Block {
 
     pub(super) fn compact(&mut self, visit: &mut Visit<'_>) {
         if visit.must_move(self.bytes.as_ptr(), self.bytes.capacity()) {
-            self.bytes = self.bytes.clone();
+            let mut moved = Vec::with_capacity(self.bytes.capacity());
+            moved.append(&mut self.bytes);
+            self.bytes = moved;
         }
     }
 }

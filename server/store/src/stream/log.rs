@@ -14,11 +14,11 @@ const MOST_COMPACTED: usize = 1024;
 const MOST_RESERVED: usize = 4096;
 
 /// The entries of a stream, in blocks that are not empty.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub struct EntryLog {
     blocks: VecDeque<Block>,
     len: usize,
-    /// The sum of the blocks' sizes.
+    /// The allocated bytes of all blocks.
     bytes: usize,
     /// New entries need a higher id. No entry's id is higher.
     pub last_id: StreamId,
@@ -115,12 +115,13 @@ impl EntryLog {
         if let Some(block) = self.blocks.back_mut() {
             // XSETID can lower the last id below those of removed entries.
             block.last = block.last.min(self.last_id);
+            self.bytes -= block.allocated();
             if block.has_room(fields, limits) {
-                self.bytes -= block.size();
                 block.push(id, fields);
                 return self.count_new(id);
             }
             block.close();
+            self.bytes += block.allocated();
             capacity = block.size().min(MOST_RESERVED);
         }
         let mut block = Block::new(id, fields, capacity);
@@ -130,7 +131,7 @@ impl EntryLog {
     }
 
     fn count_new(&mut self, id: StreamId) {
-        self.bytes += self.blocks.back().map_or(0, Block::size);
+        self.bytes += self.blocks.back().map_or(0, Block::allocated);
         (self.last_id, self.len, self.added) = (id, self.len + 1, self.added.wrapping_add(1));
     }
 
@@ -167,7 +168,7 @@ impl EntryLog {
         while let Some(block) = self.blocks.pop_front_if(|block| block.len() <= count) {
             count -= block.len();
             self.len -= block.len();
-            self.bytes -= block.size();
+            self.bytes -= block.allocated();
         }
         if let Some(last) = self.blocks.front().and_then(|block| block.entries().take(count).last()) {
             self.remove_in(0, StreamId::ZERO..=last.id);
@@ -213,14 +214,22 @@ impl EntryLog {
 
     fn remove_in(&mut self, at: usize, ids: RangeInclusive<StreamId>) -> usize {
         let Some(block) = self.blocks.get_mut(at) else { return 0 };
-        self.bytes -= block.size();
+        self.bytes -= block.allocated();
         let removed = block.remove(ids);
         self.len -= removed;
         if block.len() == 0 {
             self.blocks.remove(at);
         } else {
-            self.bytes += block.size();
+            self.bytes += block.allocated();
         }
         removed
+    }
+}
+
+impl Clone for EntryLog {
+    /// The copies of the blocks have no spare room, so their bytes are counted again.
+    fn clone(&self) -> EntryLog {
+        let blocks = self.blocks.clone();
+        EntryLog { bytes: blocks.iter().map(Block::allocated).sum(), blocks, ..*self }
     }
 }

@@ -158,6 +158,14 @@ impl PartIndex {
         self.index.lock().bytes()
     }
 
+    /// Starts a purge if the index exceeds its reduced budget, because memory is short. Its keys have
+    /// been evicted by then.
+    pub fn give_way(&self) {
+        if self.bytes() > budget::INDEX.reduced().up_to(usize::MAX) as u64 {
+            self.has_grown.notify_one();
+        }
+    }
+
     /// The number of keys in the index. A key counts once for each of its parts.
     pub fn size(&self) -> usize {
         self.index.lock().members.len()

@@ -21,7 +21,7 @@ use super::checks;
 use super::encodings::ENCODINGS;
 use super::kind::{Kind, Value};
 use super::parameter::{Access, Effect, Parameter};
-use crate::base::{budget, memory};
+use crate::base::memory;
 use crate::cache::freshness::meter::samples::MOST_SAMPLES;
 use crate::command::session::EntryPort;
 use crate::core::identity::DebugCommands;
@@ -502,14 +502,14 @@ fn maxmemory(node: &Node) -> String {
 fn set_maxmemory(node: &Node, chosen: u64) {
     let limit = if node.is_frontend() { 0 } else { memory::limit_for(chosen) };
     node.settings.is_limit_automatic.store(chosen == 0, Relaxed);
-    node.settings.maxmemory.store(limit, Relaxed);
-    budget::set_maxmemory(limit);
+    if node.settings.maxmemory.load(Relaxed) != limit {
+        node.settings.set_maxmemory(limit);
+    }
     if let Some(origin) = &node.cache.origin {
         origin.set_maxmemory(limit);
     }
-    let used = memory::used();
-    if limit > 0 && used > limit {
-        node.settings.lowering.begin(used, node.clock.unix_millis());
+    if limit > 0 && (memory::used() > limit || node.key_bytes() > node.settings.key_limit.bytes()) {
+        node.settings.lowering.begin(node.key_bytes(), node.clock.unix_millis());
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) fn string_lengths(call: &mut Call<'_>) -> Result<Flow, CommandError> 
         Encoding::EmbStr | Encoding::Raw => Some(format!(
             "key_sds_len:{key}, key_sds_avail:0, key_zmalloc: {key}, val_sds_len:{length}, val_sds_avail:0, val_zmalloc: {taken}",
             length = entry.value().size(),
-            taken = entry.memory_usage(None),
+            taken = entry.memory_usage(),
         )),
         _ => None,
     })?;

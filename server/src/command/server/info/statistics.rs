@@ -30,6 +30,7 @@ pub(super) fn stats(report: &mut Report<'_>) {
     report.field("expired_stale_perc", "0.00");
     report.zeros(&["expired_time_cap_reached_count", "expire_cycle_cpu_milliseconds"]);
     report.field("evicted_keys", store.evicted);
+    report.field("evicted_client_keys", store.evicted_of_clients);
     report.field("evicted_persistent_keys", store.evicted_persistent);
     report.zeros(&["evicted_clients", "total_eviction_exceeded_time", "current_eviction_exceeded_time"]);
     report.fields([("keyspace_hits", store.hits), ("keyspace_misses", store.misses)]);

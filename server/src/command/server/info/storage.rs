@@ -2,8 +2,11 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use forebay_store::EvictionScope;
+
 use super::{HumanSize, Report, ratio};
 use crate::base::memory;
+use crate::core::key_limit::share_of;
 use crate::keyspace::snapshot::SaveStatus;
 use crate::node::Node;
 
@@ -27,6 +30,9 @@ pub(super) fn memory(report: &mut Report<'_>) {
     report.bytes("total_system_memory", memory::of_machine());
     scripts(report, node);
     report.bytes("maxmemory", limit);
+    report.bytes("maxmemory_keys", share_of(limit));
+    report.bytes("used_memory_keys", node.key_bytes());
+    report.bytes("used_memory_loaded", node.store.bytes(EvictionScope::Loaded));
     report.field("maxmemory_policy", node.reported_policy().as_str());
     fragmentation(report, used, resident);
     report.field("mem_not_counted_for_evict", 0);

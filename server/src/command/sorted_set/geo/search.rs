@@ -9,7 +9,7 @@ use super::query::{Dialect, Order, Query, StoredScore};
 use super::{write_distance, write_point};
 use crate::base::error::CommandError;
 use crate::command::call::Call;
-use crate::command::sorted_set::scored_members::store_members;
+use crate::command::sorted_set::scored_members::collect_members;
 
 /// A member in the area.
 struct Match<'s> {
@@ -36,7 +36,8 @@ pub(super) fn search(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, dialect: 
     };
     let score = |found: &Match<'_>| if stored == StoredScore::Distance { found.distance } else { found.score };
     let members: Vec<_> = matches.iter().map(|found| (found.member.to_vec(), score(found))).collect();
-    store_members(call, keyspace, destination, &members)
+    collect_members(call, members.into_iter())?.store(call, keyspace, destination);
+    Ok(())
 }
 
 fn find<'s>(set: SortedSetRef<'s>, area: &Area, query: &Query) -> Vec<Match<'s>> {

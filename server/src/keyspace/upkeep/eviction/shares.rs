@@ -4,7 +4,7 @@
 //! use. If a member always evicted its own entries, their removal would also free the memory of its
 //! peers. The peers would then never evict, and the member would end up with no entries of its own.
 //!
-//! So a member estimates the bytes that it stores for each owner. The owners with the most bytes
+//! So a member counts the bytes that it stores for each owner. The owners with the most bytes
 //! per slot evict: the member itself, or peers, to which it reports its
 //! [`MemoryPressure`](crate::replication::MemoryPressure). This keeps the shares of the owners in proportion to
 //! their slots, even if the members have different limits.
@@ -41,7 +41,7 @@ pub(super) fn count(upkeep: &Upkeep, scope: EvictionScope, now: UnixMillis) -> S
             shares[owner].slots += 1;
         }
     }
-    upkeep.core.store.weigh_evictable(scope, &mut |slot, bytes| {
+    upkeep.core.store.bytes_by_slot(scope, &mut |slot, bytes| {
         if let Some(owner) = topology.owner_index(slot) {
             shares[owner].bytes += bytes;
         }

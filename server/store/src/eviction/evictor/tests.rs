@@ -107,7 +107,7 @@ fn ttl_evicts_the_nearest_deadlines() {
 
 #[test]
 fn volatile_policies_evict_only_keys_with_a_deadline() {
-    for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.scope() == EvictionScope::Expendable) {
+    for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.key_scope() == Some(EvictionScope::Volatile)) {
         let store = store_with(policy);
         (0..KEYS)
             .for_each(|n| set(&store, n, START, if n % 10 == 0 { Expiry::At(START + 10_000) } else { Expiry::None }));
@@ -121,7 +121,7 @@ fn volatile_policies_evict_only_keys_with_a_deadline() {
 #[test]
 fn allkeys_policies_can_evict_every_key() {
     for policy in EvictionPolicy::ALL {
-        if policy.scope() != EvictionScope::All {
+        if policy.key_scope() != Some(EvictionScope::Keys) {
             continue;
         }
         let store = store_with(policy);
@@ -162,48 +162,30 @@ fn each_policy_evicts_its_kinds_of_entries() {
 fn allkeys_lrfu_spares_persistent_keys_until_the_others_have_a_tenth_of_the_limit() {
     let store = store_with(EvictionPolicy::AllKeysLrfu);
     (0..KEYS).for_each(|n| set(&store, n, START, Expiry::None));
-    (KEYS..KEYS + 200).for_each(|n| load(&store, n, &[b'v'; 10_000]));
+    for number in KEYS..KEYS + 200 {
+        with_key(&store, number, START, |keyspace, key| {
+            keyspace.set_string(key, &[b'v'; 10_000], Expiry::At(2 * START))
+        });
+    }
     let (limit, mut random) = (4_000_000, Random::new(9));
-    while let scope @ EvictionScope::Expendable = store.eviction_scope(limit, 0) {
+    while let Some(scope @ EvictionScope::Volatile) = store.key_scope(limit) {
         store.evict_step_with(scope, START, 1, &mut || random.next(), &mut ());
     }
     assert_eq!(percent_left(&store, 0..KEYS, START), 100);
-    assert_eq!(store.len(0) as u64 - KEYS, 39, "40 rows have more than a tenth");
+    assert_eq!(store.len(0) as u64 - KEYS, 38, "39 keys have more than a tenth");
     store.settings().set_policy(EvictionPolicy::AllKeysLru);
-    assert_eq!(store.eviction_scope(1, 0), EvictionScope::All, "Redis' policies spare no key");
+    assert_eq!(store.key_scope(1), Some(EvictionScope::Keys), "Redis' policies spare no key");
 }
 
 #[test]
-fn the_bytes_of_expendable_entries_follow_every_change() {
-    let store = store_with(EvictionPolicy::AllKeysLrfu);
-    let kilobytes = || store.cells().iter().map(ShardCell::expendable_bytes).sum::<u64>() / 1000;
-    let append = |number| {
-        with_key(&store, number, START, |keyspace, key| {
-            keyspace.update_string(key, false, |text| text.append(&[b'w'; 5_000])).unwrap();
-        });
-    };
-    load(&store, 1, &[b'v'; 10_000]);
-    set(&store, 2, START, Expiry::At(START + 10_000));
-    append(2);
-    assert_eq!(kilobytes(), 15);
-    append(1);
-    assert_eq!(kilobytes(), 5, "the changed entry is persistent");
-    set(&store, 2, START, Expiry::None);
-    assert_eq!(kilobytes(), 0);
-    (3..5).for_each(|number| load(&store, number, &[b'v'; 10_000]));
-    store.lock(slot_of(3), START).clear_slot(slot_of(3), None);
-    assert_eq!(kilobytes(), 10);
-    drop(store.flush(None));
-    assert_eq!(kilobytes(), 0);
-}
-
-#[test]
-fn ttl_evicts_loaded_entries_before_keys_with_a_deadline() {
-    let store = store_with(EvictionPolicy::VolatileTtl);
-    (0..KEYS / 2).for_each(|n| load(&store, n, b"v"));
-    (KEYS / 2..KEYS).for_each(|n| set(&store, n, START, Expiry::At(START + 1_000)));
-    evict_some(&store, START, KEYS as usize / 4);
-    assert!(percent_left(&store, KEYS / 2..KEYS, START) >= 97);
+fn loaded_entries_and_keys_make_room_only_for_their_own_kind() {
+    for (scope, expected) in [(EvictionScope::Loaded, [0, 100]), (EvictionScope::Keys, [100, 0])] {
+        let (store, mut random) = (store_with(EvictionPolicy::AllKeysLrfu), Random::new(9));
+        (0..KEYS / 2).for_each(|n| load(&store, n, b"v"));
+        (KEYS / 2..KEYS).for_each(|n| set(&store, n, START, Expiry::At(START + 1_000)));
+        while !store.evict_step_with(scope, START, 10, &mut || random.next(), &mut ()).exhausted {}
+        assert_eq!([0..KEYS / 2, KEYS / 2..KEYS].map(|numbers| percent_left(&store, numbers, START)), expected);
+    }
 }
 
 #[test]

@@ -151,7 +151,7 @@ fn evict_watched(may_evict: fn(u16) -> bool, evictions: usize) -> (Store, Vec<(u
         store.lock(number, NOW).set_string(&store.key(number % 3, number, name.as_bytes()), b"v", Expiry::None);
     }
     let (mut random, mut recorder) = (Random::new(3), Recorder { may_evict, evicted: Vec::new() });
-    store.evict_step_with(EvictionScope::All, NOW, evictions, &mut || random.next(), &mut recorder);
+    store.evict_step_with(EvictionScope::Keys, NOW, evictions, &mut || random.next(), &mut recorder);
     (store, recorder.evicted)
 }
 

@@ -196,7 +196,7 @@ proptest! {
         let stats = |store: &Store| (store.len(0), store.volatile_len(0), store.average_ttl(0, NOW));
         prop_assert_eq!(stats(&from), stats(&to));
         let [here, there] = [&from, &to].map(|store| store.cells()[0].lock().take_stats());
-        prop_assert_eq!((here.entries.all, here.entries.expendable), (there.entries.all, there.entries.expendable));
+        prop_assert_eq!(crate::EvictionScope::ALL.map(|scope| here.entries.within(scope)), crate::EvictionScope::ALL.map(|scope| there.entries.within(scope)));
         let digests = [&from, &to].map(|store| store.lock(SLOT, NOW).digest_slot(SLOT, NOW, crate::DigestLimits::NONE));
         prop_assert_eq!(digests[0], digests[1]);
         let mut garbage = crate::Garbage::default();

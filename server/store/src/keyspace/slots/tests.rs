@@ -126,7 +126,7 @@ fn clearing_a_slot_keeps_the_entries_of_other_slots() {
     drop(keyspace);
     assert_eq!((store.len(0), store.len(2), store.volatile_len(2)), (50, 50, 50));
     let stats = store.cells()[usize::from(SLOT)].lock().take_stats();
-    assert_eq!((stats.entries.all, stats.entries.expendable), (100, 50));
+    assert_eq!((stats.entries.all, stats.entries.volatile), (100, 50));
     set(&store, SLOT, 2, 1, b"v", Expiry::At(NOW + 1));
     let mut garbage = crate::Garbage::default();
     let step = store.expire_step(&mut crate::ExpiryShare::whole(), NOW + 20, 10_000, &mut garbage);
@@ -215,7 +215,7 @@ fn after_the_flush_of_a_slot_the_counts_are_those_of_the_other_slots() {
             store.volatile_len(0),
             store.average_ttl(0, NOW),
             cell.entries(),
-            cell.evictable(crate::EvictionScope::Expendable),
+            cell.evictable(crate::EvictionScope::Loaded) + cell.evictable(crate::EvictionScope::Volatile),
         )
     };
     assert_eq!(counts(), (6, 4, i64::from(SLOT + OTHER) / 2, 8, 6));
