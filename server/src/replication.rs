@@ -34,7 +34,8 @@
 //! ignores digests until its next full sync.
 //!
 //! A command can change keys of several slots. Each replica gets these changes in one record
-//! ([`joint`]).
+//! ([`joint`]). No record has a copy of a huge value: it goes ahead in pieces ([`huge`]), or the replica
+//! moves its own ([`renames`]).
 //!
 //! With `appendonly`, each node also writes the effects to its disk ([`aof`]).
 //!
@@ -62,6 +63,7 @@ mod peer;
 pub mod read_leases;
 mod reconcile;
 mod recording;
+mod renames;
 mod replica;
 mod replica_state;
 mod restore;
@@ -139,6 +141,8 @@ pub struct Replication {
     granted: GrantedLeases,
     /// True if all slots should have the same owner and the same replicas.
     pub(crate) is_together: AtomicBool,
+    /// True if all nodes know the records of [`huge`] values and [`renames`].
+    pub(crate) has_huge_effects: AtomicBool,
     /// The number of replicas that must have a write before it is acknowledged.
     pub(crate) needed_replicas: AtomicUsize,
     /// Each [`ReplicaReader`] has a reference to it.

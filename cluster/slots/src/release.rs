@@ -47,6 +47,9 @@ pub mod levels {
     /// A replica asks for the eviction of keys only if keys are too many. Until then, it may mean
     /// loaded entries, too.
     pub const KEY_SHARE: Release = Release::new(0, 16);
+    /// An effect has no copy of a huge value: replicas and the log get a rename as its names, and replicas
+    /// get other results in pieces.
+    pub const HUGE_EFFECTS: Release = Release::new(0, 16);
 }
 
 impl Release {

@@ -37,6 +37,8 @@ pub enum Replay<'c> {
     Request(Args<'c>),
     /// The replica may run this command.
     Command(&'c [Vec<u8>]),
+    /// The key has got the entry of this other key. The replica may move its own entry.
+    Renamed(Key<'c>),
 }
 
 /// Collects the changes of a run, command by command.
@@ -45,6 +47,8 @@ pub struct RunChanges {
     ended: Vec<CommandChanges>,
     /// The replays that the running command has named so far.
     replays: Vec<KeyCommand>,
+    /// See [`CommandChanges::renamed_to`], for the running command.
+    renamed_to: Option<KeyName>,
     /// The commands that the last [`Self::shorten`] has left.
     left: usize,
 }
@@ -53,7 +57,12 @@ struct CommandChanges {
     event: &'static str,
     keys: ChangedKeys,
     replays: Vec<KeyCommand>,
+    /// Set if the command has only moved an entry from its other key to this one.
+    renamed_to: Option<KeyName>,
 }
+
+/// A database and a key in it.
+type KeyName = (u16, Vec<u8>);
 
 /// A command whose first argument is a key of this database.
 struct KeyCommand {
@@ -65,6 +74,11 @@ impl RunChanges {
     /// Notes that `command` repeats what the running command does to the key in its first argument.
     pub fn replay_as<'a>(&mut self, db: u16, command: impl IntoIterator<Item = &'a [u8]>) {
         self.replays.push(KeyCommand { db, args: command.into_iter().map(<[u8]>::to_vec).collect() });
+    }
+
+    /// Notes that the running command moves the entry of its other key to `target`.
+    pub fn note_rename(&mut self, target: &Key<'_>) {
+        self.renamed_to = Some(name_of(target));
     }
 
     /// Notes the keys that a command has changed. `repeatable` is its request with its only key. It
@@ -79,7 +93,12 @@ impl RunChanges {
         {
             self.replay_as(own.db(), args.iter());
         }
-        self.ended.push(CommandChanges { event, keys, replays: std::mem::take(&mut self.replays) });
+        self.ended.push(CommandChanges {
+            event,
+            keys,
+            replays: std::mem::take(&mut self.replays),
+            renamed_to: self.renamed_to.take(),
+        });
     }
 
     /// Keeps a long run's list in proportion to its keys. If a key's value is smaller than its replays,
@@ -103,7 +122,8 @@ impl RunChanges {
         });
         // The keys whose value is sent, each with true once a command that stays lists it.
         let mut whole: HashMap<_, bool> = replayed.into_keys().map(|name| (name, false)).collect();
-        self.ended.retain_mut(|CommandChanges { keys, replays, .. }| {
+        self.ended.retain_mut(|CommandChanges { keys, replays, renamed_to, .. }| {
+            *renamed_to = None;
             replays.retain(|command| !whole.contains_key(&(command.db, command.args[1].clone())));
             let is_needed =
                 |key| whole.get_mut(&name_of(&key)).is_none_or(|is_listed| !std::mem::replace(is_listed, true));
@@ -115,7 +135,16 @@ impl RunChanges {
     /// The changes of all commands that have ended, in the order of the commands.
     pub fn list(&self) -> Vec<KeyChange<'_>> {
         let mut list = Vec::new();
-        for CommandChanges { event, keys, replays } in &self.ended {
+        for CommandChanges { event, keys, replays, renamed_to } in &self.ended {
+            let is_target =
+                |key: &Key<'_>| renamed_to.as_ref().is_some_and(|(db, name)| (key.db(), key.bytes()) == (*db, name));
+            if renamed_to.is_some()
+                && let Some((to, from)) = keys.iter().find(is_target).zip(keys.iter().find(|key| !is_target(key)))
+            {
+                list.push(KeyChange { key: to, event, replay: Replay::Renamed(from) });
+                list.push(KeyChange { key: from, event, replay: Replay::Value });
+                continue;
+            }
             let has_replay = |key: &Key<'_>| replays.iter().any(|command| command.is_for(key));
             let whole = keys.iter().filter(|key| !has_replay(key));
             list.extend(whole.map(|key| KeyChange { key, event, replay: Replay::Value }));
@@ -132,14 +161,14 @@ impl Replay<'_> {
     /// The length of the command. `None` if there is none.
     pub fn bytes(self) -> Option<usize> {
         match self {
-            Replay::Value => None,
+            Replay::Value | Replay::Renamed(_) => None,
             Replay::Request(args) => Some(args.iter().map(<[u8]>::len).sum()),
             Replay::Command(args) => Some(args.iter().map(Vec::len).sum()),
         }
     }
 }
 
-fn name_of(key: &Key<'_>) -> (u16, Vec<u8>) {
+fn name_of(key: &Key<'_>) -> KeyName {
     (key.db(), key.bytes().to_vec())
 }
 
@@ -173,6 +202,7 @@ mod tests {
         let describe = |KeyChange { key, event, replay }: KeyChange<'_>| {
             let replay = match replay {
                 Replay::Command(args) => args.join(&b' '),
+                Replay::Renamed(from) => [b"from ", from.bytes()].concat(),
                 Replay::Value | Replay::Request(_) => b"value".to_vec(),
             };
             format!("{event} {}: {}", key.bytes().escape_ascii(), replay.escape_ascii())
@@ -214,6 +244,15 @@ mod tests {
         let mut changes = RunChanges::default();
         end(&mut changes, "odd a", &["a", "b"]);
         assert_eq!(described(&changes)[..2], ["odd a: value", "odd b: value"]);
+    }
+
+    #[test]
+    fn the_target_of_a_rename_is_listed_before_its_source() {
+        let mut changes = RunChanges::default();
+        changes.note_rename(&Store::new(StoreConfig::default()).key(0, 0, b"b"));
+        end(&mut changes, "rename a", &["a", "b"]);
+        end(&mut changes, "rpush b 1", &["b"]);
+        assert_eq!(described(&changes), ["rename b: from a", "rename a: value", "rpush b: rpush b 1"]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ pub(crate) mod scan;
 pub(crate) mod sort;
 
 use forebay_resp::Args;
-use forebay_store::{Key, Keyspace, ObjectType, Presence, ReadOptions};
+use forebay_store::{Key, Keyspace, LentEntry, ObjectType, Presence, ReadOptions};
 
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
@@ -264,6 +264,14 @@ fn is_free(keyspace: &mut Keyspace<'_>, to: &Key<'_>) -> bool {
 
 fn put_under(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, from: &Key<'_>, to: &Key<'_>) {
     if let Some(entry) = keyspace.take(from) {
+        // A key of a group may have an entry that replicas or the log lack.
+        if entry.allocated() >= LentEntry::HUGE
+            && keyspace.lists_changes()
+            && !call.node.cache.is_in_group(from.bytes())
+            && !call.node.cache.is_in_group(to.bytes())
+        {
+            call.session.run.changes.get_or_insert_default().note_rename(to);
+        }
         keyspace.put(to, entry);
         let (left, arrived) =
             if from.db() == to.db() { ("rename_from", "rename_to") } else { ("move_from", "move_to") };

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use forebay_cluster::NodeNumber;
 use forebay_cluster::state::Position;
 use forebay_resp::Args;
-use forebay_store::{ArrivingEntry, DigestLimits, Key, Keyspace};
+use forebay_store::{DigestLimits, Key, Keyspace};
 
 use super::effect::{Effect, Record};
+use super::huge::Arrivals;
 use super::replica::Source;
 use super::replica_state::{ApplyError, Entries, Event, SlotRole, Upstream};
 use super::slot_log::SlotLog;
@@ -29,7 +30,7 @@ impl Replication {
         log: &mut SlotLog,
         &Source { from, stream, .. }: &Source<'_>,
         (record, bytes): (&Record<'_>, &Bytes),
-        arrived: &mut Option<ArrivingEntry>,
+        arrived: &mut Arrivals,
     ) -> Result<(), ApplyError> {
         let slot = record.slot();
         let sender = |since| Upstream { owner: from, since, stream };
@@ -56,10 +57,7 @@ impl Replication {
             Record::Entry { db, key, entry, .. } => {
                 log.apply(keyspace, slot, Event::Entry { stream })?;
                 let key = host.store().key(*db, slot, key);
-                match arrived.take() {
-                    Some(arrived) => keyspace.install_arrived(&key, arrived)?,
-                    None => keyspace.install_shared(&key, &bytes.slice_ref(entry))?,
-                }
+                arrived.install(keyspace, &key, &bytes.slice_ref(entry))?;
                 log.received(&key);
             }
             Record::End { position, .. } => {
@@ -76,7 +74,7 @@ impl Replication {
                 log.expect(stream, is_next)?;
                 log.stream_position().sequence = *sequence;
                 let unfinished = UnfinishedEffect { log, stream };
-                apply_effect(host, keyspace, unfinished.log, slot, effect, bytes)?;
+                apply_effect(host, keyspace, unfinished.log, slot, effect, bytes, arrived)?;
                 std::mem::forget(unfinished);
             }
             Record::Digest { sequence, cutoff, digest, .. } => {
@@ -90,6 +88,7 @@ impl Replication {
             }
             // The caller applies the record of each slot, and those that change no slot.
             Record::Joint { .. }
+            | Record::Rename(_)
             | Record::Suspend { .. }
             | Record::Resume { .. }
             | Record::ReadLease { .. }
@@ -115,11 +114,12 @@ fn apply_effect(
     slot: u16,
     effect: &Effect<'_>,
     bytes: &Bytes,
+    arrived: &mut Arrivals,
 ) -> Result<(), ApplyError> {
     match effect {
         Effect::Put { db, key, entry } => {
             let key = host.store().key(*db, slot, key);
-            keyspace.install_shared(&key, &bytes.slice_ref(entry))?;
+            arrived.install(keyspace, &key, &bytes.slice_ref(entry))?;
             log.received(&key);
         }
         Effect::Remove { db, key } => {
@@ -136,7 +136,7 @@ fn apply_effect(
         }
         Effect::Together { effects } => {
             for effect in effects {
-                apply_effect(host, keyspace, log, slot, effect, bytes)?;
+                apply_effect(host, keyspace, log, slot, effect, bytes, arrived)?;
             }
         }
         Effect::Run { db, key_at, size, args, .. } => {

@@ -51,7 +51,7 @@ pub enum Record<'r> {
     /// A partial sync begins at the replica's `position` ([`super::catch_up`]). The owner has taken the
     /// slot over in epoch `since`. This is the answer to [`ReplicaReply::Behind`].
     Continue { slot: u16, since: u64, position: Position },
-    /// A part of the next `Entry` ([`super::huge`]).
+    /// A part of a value of the next numbered record ([`super::huge`]).
     Piece { slot: u16, db: u16, key: &'r [u8], piece: &'r [u8] },
     /// One entry of a full sync. `entry` is empty after pieces.
     Entry { slot: u16, db: u16, key: &'r [u8], entry: &'r [u8] },
@@ -63,8 +63,10 @@ pub enum Record<'r> {
     /// The digest of the slot after `sequence` effects, without entries whose deadline is at
     /// `cutoff` or before.
     Digest { slot: u16, sequence: u64, cutoff: UnixMillis, digest: u64 },
-    /// One command has changed these slots: each record is a [`Record::Effect`].
-    Joint { effects: Vec<Record<'r>> },
+    /// One command has changed these slots: each record is a [`Record::Effect`]. The renames come first.
+    Joint { renames: Vec<Rename<'r>>, effects: Vec<Record<'r>> },
+    /// Only the log has this record by itself, before the other changes of its command.
+    Rename(Rename<'r>),
     /// The owner keeps an entry whose removal follows. So the replica's data will be incomplete, as
     /// after an eviction of its own.
     ReplicaIncomplete { slot: u16 },
@@ -81,6 +83,23 @@ pub enum Record<'r> {
     Sync,
 }
 
+/// An entry moves to another key ([`super::renames`]).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rename<'r> {
+    pub from: SlotKey<'r>,
+    pub to: SlotKey<'r>,
+    /// The sequence number of the command in the slot of `to`.
+    pub sequence: u64,
+}
+
+/// A key with its slot and its database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SlotKey<'r> {
+    pub slot: u16,
+    pub db: u16,
+    pub name: &'r [u8],
+}
+
 /// The terms of a read lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseTerms {
@@ -95,7 +114,7 @@ pub struct LeaseTerms {
 /// A change, in a form that has the same result on every replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect<'r> {
-    /// The key now has this entry.
+    /// The key now has this entry. `entry` is empty after pieces.
     Put { db: u16, key: &'r [u8], entry: &'r [u8] },
     /// The key no longer has an entry.
     Remove { db: u16, key: &'r [u8] },
@@ -207,6 +226,7 @@ enum Kind {
     Sync = 23,
     Continue = 24,
     Behind = 25,
+    Rename = 26,
 }
 
 /// Writes one record at the end of a buffer. It is separate from [`Record::write`] so that entries
@@ -233,9 +253,9 @@ impl<'w> Writer<'w> {
         writer.finish();
     }
 
-    /// Writes the changes of several slots. `effects` has a record for each slot.
-    pub(super) fn joint(out: &'w mut Vec<u8>, effects: &[u8]) {
-        Writer::new(out, Kind::Joint, 0).rest(effects).finish();
+    /// Writes the changes of several slots. `parts` has the records of the renames, and one for each slot.
+    pub(super) fn joint<'p>(out: &'w mut Vec<u8>, parts: impl Iterator<Item = &'p [u8]>) {
+        parts.fold(Writer::new(out, Kind::Joint, 0), Writer::rest).finish();
     }
 
     /// Begins a put, which [`Self::value`] ends.
@@ -246,6 +266,11 @@ impl<'w> Writer<'w> {
     /// Begins an entry of a full sync, which [`Self::value`] ends.
     pub(super) fn entry(out: &'w mut Vec<u8>, slot: u16, db: u16, key: &[u8]) -> Self {
         Writer::new(out, Kind::Entry, slot).number(u64::from(db)).bytes(key)
+    }
+
+    /// Begins a piece, which [`Self::value`] ends.
+    pub(super) fn piece(out: &'w mut Vec<u8>, slot: u16, db: u16, key: &[u8]) -> Self {
+        Writer::new(out, Kind::Piece, slot).number(u64::from(db)).bytes(key)
     }
 
     /// Ends the record with a value. `encode` adds the entry to the buffer, except the bytes of a
@@ -299,7 +324,8 @@ impl<'r> Record<'r> {
     /// The slot of the record. For several slots, the first one.
     pub fn slot(&self) -> u16 {
         match self {
-            Record::Joint { effects } => effects.first().map_or(0, Record::slot),
+            Record::Joint { effects, .. } => effects.first().map_or(0, Record::slot),
+            Record::Rename(rename) => rename.to.slot,
             Record::ReadLease { .. } | Record::Clock { .. } | Record::Sync => 0,
             Record::ReplicaIncomplete { slot }
             | Record::Suspend { slot }
@@ -333,7 +359,11 @@ impl<'r> Record<'r> {
         match self {
             Record::Entry { db, .. } | Record::Piece { db, .. } => Some(*db).filter(|db| !exists(*db)),
             Record::Effect { effect, .. } => effect.unknown_db(exists),
-            Record::Joint { effects } => effects.iter().find_map(|effect| effect.unknown_db(exists)),
+            Record::Joint { renames, effects } => {
+                let of_renames = renames.iter().find_map(|rename| rename.unknown_db(exists));
+                of_renames.or_else(|| effects.iter().find_map(|effect| effect.unknown_db(exists)))
+            }
+            Record::Rename(rename) => rename.unknown_db(exists),
             _ => None,
         }
     }
@@ -342,7 +372,7 @@ impl<'r> Record<'r> {
     pub(super) fn time(&self) -> Option<UnixMillis> {
         match self {
             Record::Effect { effect, .. } => effect.time(),
-            Record::Joint { effects } => effects.iter().find_map(Record::time),
+            Record::Joint { effects, .. } => effects.iter().find_map(Record::time),
             _ => None,
         }
     }
@@ -362,17 +392,21 @@ impl<'r> Record<'r> {
             Record::Entry { slot, db, key, entry } => {
                 Writer::new(out, Kind::Entry, *slot).number(u64::from(*db)).bytes(key).rest(entry)
             }
-            Record::Piece { slot, db, key, piece } => {
-                Writer::new(out, Kind::Piece, *slot).number(u64::from(*db)).bytes(key).rest(piece)
-            }
+            Record::Piece { slot, db, key, piece } => Writer::piece(out, *slot, *db, key).rest(piece),
             Record::End { slot, position } => Writer::new(out, Kind::End, *slot).position(*position),
             Record::Effect { slot, sequence, effect } => effect.write(*slot, *sequence, out),
             Record::Digest { slot, sequence, cutoff, digest } => {
                 let writer = Writer::new(out, Kind::Digest, *slot).number(*sequence).time(*cutoff);
                 writer.rest(&digest.to_le_bytes())
             }
-            Record::Joint { effects } => {
+            Record::Rename(Rename { from, to, sequence }) => {
+                let target =
+                    Writer::new(out, Kind::Rename, to.slot).number(*sequence).number(to.db.into()).bytes(to.name);
+                target.rest(&from.slot.to_le_bytes()).number(from.db.into()).bytes(from.name)
+            }
+            Record::Joint { renames, effects } => {
                 let writer = Writer::new(out, Kind::Joint, 0);
+                renames.iter().for_each(|rename| Record::Rename(*rename).write(writer.out));
                 effects.iter().for_each(|effect| effect.write(writer.out));
                 writer
             }
@@ -402,10 +436,13 @@ impl<'r> Record<'r> {
         let (kind, mut reader) = FieldReader::new(bytes)?;
         let slot = reader.slot()?;
         let record = match kind {
-            Kind::Joint => match reader.parts(Record::read_part)? {
-                effects if effects.is_empty() => return Err(MalformedRecord),
-                effects => Record::Joint { effects },
-            },
+            Kind::Joint => Record::joint_of(reader.parts(Record::read_part)?)?,
+            Kind::Rename => {
+                let sequence = reader.number()?;
+                let to = SlotKey { slot, db: reader.db()?, name: reader.bytes()? };
+                let from = SlotKey { slot: reader.slot()?, db: reader.db()?, name: reader.bytes()? };
+                Record::Rename(Rename { from, to, sequence })
+            }
             Kind::Follow => Record::Follow {
                 slot,
                 assigned_at: reader.number()?,
@@ -449,6 +486,11 @@ impl<'r> Record<'r> {
         reader.end(record)
     }
 
+    /// Reads records that this node has encoded, each with its length.
+    pub(super) fn read_own(records: impl IntoIterator<Item = &'r [u8]>) -> Vec<Record<'r>> {
+        records.into_iter().map(|it| Record::read(&it[LENGTH..]).expect("this node has written it")).collect()
+    }
+
     /// The slot, database and key of a record that puts or removes one entry.
     pub(super) fn key_of(bytes: &'r [u8]) -> Option<(u16, u16, &'r [u8])> {
         let (Kind::Put | Kind::Remove, mut reader) = FieldReader::new(bytes).ok()? else { return None };
@@ -464,8 +506,28 @@ impl<'r> Record<'r> {
 
     /// The encoded record of each slot. `bytes` is this record.
     pub(super) fn encoded_parts<'b>(&self, bytes: &'b [u8]) -> impl Iterator<Item = &'b [u8]> + use<'b> {
-        let is_joint = matches!(self, Record::Joint { .. });
-        (!is_joint).then_some(bytes).into_iter().chain(whole_records(if is_joint { &bytes[HEAD..] } else { &[] }))
+        let (whole, parts, renames) = match self {
+            Record::Joint { renames, .. } => (None, &bytes[HEAD..], renames.len()),
+            _ => (Some(bytes), &[][..], 0),
+        };
+        whole.into_iter().chain(whole_records(parts).skip(renames))
+    }
+
+    /// The renames of a [`Record::Joint`].
+    #[inline]
+    pub(super) fn renames(&self) -> &[Rename<'r>] {
+        if let Record::Joint { renames, .. } = self { renames } else { &[] }
+    }
+
+    /// Each slot of a rename must have an effect, so that a replica locks it.
+    fn joint_of(mut effects: Vec<Record<'r>>) -> Result<Record<'r>, MalformedRecord> {
+        let rename = |part: &Record<'r>| if let Record::Rename(rename) = part { Some(*rename) } else { None };
+        let renames: Vec<_> = effects.iter().map_while(rename).collect();
+        effects.drain(..renames.len());
+        let has_effect = |slot| effects.iter().any(|effect| effect.slot() == slot);
+        let is_valid =
+            effects.iter().all(|part| rename(part).is_none()) && renames.iter().flat_map(Rename::slots).all(has_effect);
+        if is_valid && !effects.is_empty() { Ok(Record::Joint { renames, effects }) } else { Err(MalformedRecord) }
     }
 
     /// The slot of a record, if it is a [`Record::Begin`].
@@ -477,13 +539,28 @@ impl<'r> Record<'r> {
     /// Reads one of the changes of several slots.
     fn read_part(bytes: &'r [u8]) -> Result<Record<'r>, MalformedRecord> {
         match FieldReader::new(bytes)?.0 {
-            Kind::Put | Kind::Remove | Kind::Run | Kind::Together => Record::read(bytes),
+            Kind::Put | Kind::Remove | Kind::Run | Kind::Together | Kind::Rename => Record::read(bytes),
             _ => Err(MalformedRecord),
         }
     }
 }
 
+impl Rename<'_> {
+    pub(super) fn slots(&self) -> [u16; 2] {
+        [self.from.slot, self.to.slot]
+    }
+
+    fn unknown_db(&self, exists: &dyn Fn(u16) -> bool) -> Option<u16> {
+        [self.from.db, self.to.db].into_iter().find(|db| !exists(*db))
+    }
+}
+
 impl<'r> Effect<'r> {
+    /// The effects on single keys or databases of which this one consists.
+    pub(super) fn parts(&self) -> &[Effect<'r>] {
+        if let Effect::Together { effects } = self { effects } else { std::slice::from_ref(self) }
+    }
+
     /// The database and the key, if the effect has exactly one.
     pub(super) fn key(&self) -> Option<(u16, &'r [u8])> {
         match self {

@@ -46,19 +46,20 @@ pub(super) struct FullSyncs<'p> {
     peer: &'p Arc<Peer>,
     slots: VecDeque<u16>,
     buffer: Vec<u8>,
-    /// One for each gap in the outbox.
-    pub(super) departures: VecDeque<OutgoingValue>,
 }
 
 impl<'p> FullSyncs<'p> {
     pub(super) fn new(peer: &'p Arc<Peer>) -> Self {
-        FullSyncs { peer, slots: VecDeque::new(), buffer: Vec::new(), departures: VecDeque::new() }
+        FullSyncs { peer, slots: VecDeque::new(), buffer: Vec::new() }
     }
 
     /// Puts some entries into the outbox if it has room. Returns true if another call is needed,
     /// because the outbox has no room or entries remain to be sent.
     pub(super) fn step(&mut self, replication: &Replication, host: &dyn Host) -> bool {
-        if self.peer.outbox.queued() > MAX_QUEUED || !self.departures.is_empty() {
+        if self.slots.is_empty() && !self.peer.has_requested() {
+            return false;
+        }
+        if self.peer.outbox.queued() > MAX_QUEUED || self.peer.outbox.has_values() {
             return true;
         }
         for _ in 0..SLOTS_PER_STEP {
@@ -78,7 +79,7 @@ impl<'p> FullSyncs<'p> {
                 self.slots.push_back(slot);
                 break;
             }
-            if self.peer.outbox.queued() >= BYTES_PER_STEP || !self.departures.is_empty() {
+            if self.peer.outbox.queued() >= BYTES_PER_STEP || self.peer.outbox.has_values() {
                 break;
             }
         }
@@ -101,11 +102,10 @@ impl<'p> FullSyncs<'p> {
         let mut huge = Vec::new();
         let next = self.send_entries(&keyspace, &mut log, slot, cursor, &mut huge);
         for (db, key) in &huge {
-            if let Some(departure) = OutgoingValue::begin(&mut keyspace, &host.store().key(*db, slot, key)) {
-                self.departures.push_back(departure);
+            if let Some(value) = OutgoingValue::begin(&mut keyspace, &host.store().key(*db, slot, key)) {
                 self.buffer.clear();
                 Record::Entry { slot, db: *db, key, entry: &[] }.write(&mut self.buffer);
-                log.send_entries(number, Shared::after_gap(&mut self.buffer));
+                log.send_entries(number, Shared::new(&mut self.buffer, 1).after(&[value]));
             }
         }
         let Some(next) = next else {

@@ -20,33 +20,50 @@ use std::sync::atomic::Ordering::Relaxed;
 use forebay_store::Keyspace;
 use parking_lot::MutexGuard;
 
-use super::effect::{LENGTH, MAX_RECORD, Writer};
+use super::effect::{MAX_RECORD, Record, Rename, Writer};
 use super::outbox::Delivery;
 use super::outbox::Shared;
 use super::peer::Peer;
-use super::recording::{ChangedKey, write_changes, write_removals};
+use super::recording::{ChangedKey, HugeValues, write_changes, write_removals};
+use super::renames::{self, RenamedKeys};
 use super::slot_log::{Replica, SlotLog};
 use super::{Recorded, Replication};
 
-/// The changes of one slot, as a record of its own.
-struct SlotRecord<'r, 'w> {
+/// The changes of one slot.
+struct SlotChanges<'r, 'w> {
     changes: &'r [ChangedKey<'w>],
     log: MutexGuard<'r, SlotLog>,
-    record: Vec<u8>,
+    /// The record that follows the command's renames.
+    record: SlotRecord,
 }
 
-/// The record for one peer.
-struct PeerRecord {
+/// An encoded record of one slot.
+#[derive(Default)]
+struct SlotRecord {
+    bytes: Vec<u8>,
+    values: HugeValues,
+}
+
+/// A peer that gets a record.
+struct Receiver {
     peer: Arc<Peer>,
     generation: u64,
-    /// The records of the slots, one after the other.
-    slots: Vec<u8>,
     ticket: Option<u64>,
 }
 
-impl PeerRecord {
-    fn is_for(&self, replica: &Replica) -> bool {
-        Arc::ptr_eq(&self.peer, &replica.peer) && self.generation == replica.generation()
+impl Receiver {
+    fn gets(&self, replica: &Replica) -> bool {
+        Arc::ptr_eq(&self.peer, &replica.peer) && self.generation == replica.generation() && replica.is_sent_effects()
+    }
+}
+
+impl SlotChanges<'_, '_> {
+    fn slot(&self) -> u16 {
+        self.changes[0].key.slot()
+    }
+
+    fn replica_at(&self, receiver: &Receiver) -> Option<&Replica> {
+        self.log.replicas.iter().find(|replica| receiver.gets(replica))
     }
 }
 
@@ -57,71 +74,121 @@ impl Replication {
         &self,
         keyspace: &mut Keyspace<'_>,
         changes: &[ChangedKey<'_>],
+        renamed: &[RenamedKeys<'_>],
         recorded: &mut Recorded,
     ) {
         let of_slots = changes.chunk_by(|one, next| one.key.slot() == next.key.slot());
-        let mut slots: Vec<_> = of_slots.filter_map(|changes| self.slot_record(keyspace, changes)).collect();
-        if slots.iter().map(|slot| slot.record.len()).sum::<usize>() > MAX_RECORD {
-            for SlotRecord { changes, log, record } in &mut slots {
-                record.clear();
-                write_removals(changes, log.position.sequence, record);
+        let mut slots: Vec<_> = of_slots.filter_map(|changes| self.begin_slot(changes)).collect();
+        let sequence_of = |slot| slots.iter().find(|it| it.slot() == slot).map(|it| it.log.position.sequence);
+        let mut renames = renames::with_sequences(renamed, sequence_of);
+        for slot in &mut slots {
+            slot.record = self.slot_record(keyspace, slot, !renames.is_empty());
+        }
+        if slots.iter().map(|slot| slot.record.bytes.len()).sum::<usize>() > MAX_RECORD {
+            renames.clear();
+            for SlotChanges { changes, log, record } in &mut slots {
+                *record = SlotRecord::default();
+                write_removals(changes, log.position.sequence, &mut record.bytes);
             }
         }
+        let mut encoded_renames = Vec::new();
+        renames.iter().for_each(|rename| Record::Rename(*rename).write(&mut encoded_renames));
         if let Some(aof) = self.aof() {
-            recorded.awaits_disk |= aof.append_encoded(slots.iter().map(|slot| &slot.record[..]), None);
-            slots.retain(|slot| !slot.log.replicas.is_empty());
+            let (records, has_values) =
+                (slots.iter().map(|slot| &slot.record.bytes[..]), slots.iter().any(|it| !it.record.values.is_empty()));
+            recorded.awaits_disk |= match &renames[..] {
+                [] => aof.append_own(keyspace, records, has_values),
+                renames => aof.append_huge(keyspace, renames, &Record::read_own(records), true),
+            };
         }
-        let mut peers: Vec<PeerRecord> = Vec::new();
-        for slot in &mut slots {
-            self.backlog.keep_own(&mut slot.log.last_effect, &slot.record, &[]);
+        let mut receivers: Vec<Receiver> = Vec::new();
+        for slot in slots.iter_mut().filter(|slot| !slot.log.replicas.is_empty()) {
+            // A partial sync has neither pieces nor other slots.
+            if slot.record.values.is_empty() && !renames.iter().any(|rename| rename.to.slot == slot.slot()) {
+                self.backlog.keep_own(&mut slot.log.last_effect, &slot.record.bytes, &[]);
+            }
             for replica in slot.log.replicas.iter().filter(|replica| replica.is_sent_effects()) {
-                match peers.iter_mut().find(|peer| peer.is_for(replica)) {
-                    Some(peer) => peer.slots.extend_from_slice(&slot.record),
-                    None => peers.push(PeerRecord {
-                        peer: Arc::clone(&replica.peer),
-                        generation: replica.generation(),
-                        slots: slot.record.clone(),
-                        ticket: None,
-                    }),
+                if !receivers.iter().any(|receiver| receiver.gets(replica)) {
+                    let (peer, generation) = (Arc::clone(&replica.peer), replica.generation());
+                    receivers.push(Receiver { peer, generation, ticket: None });
                 }
             }
         }
-        let prompt = slots.first().and_then(|slot| slot.log.prompt_replica());
-        for PeerRecord { peer, generation, slots, ticket } in &mut peers {
-            let mut record = Vec::with_capacity(slots.len() + 2 * LENGTH);
-            Writer::joint(&mut record, slots);
-            let delivery = Delivery::Batched.for_replica(prompt == Some(peer.number));
-            *ticket = peer.outbox.push_as(*generation, &Shared::new(&mut record, 1), delivery);
+        let prompt = slots.iter().find(|slot| !slot.log.replicas.is_empty()).and_then(|slot| slot.log.prompt_replica());
+        for receiver in &mut receivers {
+            let SlotRecord { mut bytes, values } =
+                self.record_for(keyspace, receiver, &slots, &renames, &encoded_renames);
+            let delivery = Delivery::Batched.for_replica(prompt == Some(receiver.peer.number));
+            let record = Shared::new(&mut bytes, 1).after(&values);
+            receiver.ticket = receiver.peer.outbox.push_as(receiver.generation, &record, delivery);
         }
-        for SlotRecord { changes, log, .. } in &slots {
+        for slot in slots.iter().filter(|slot| !slot.log.replicas.is_empty()) {
             let ticket = |replica: &Replica| {
-                let peer = peers.iter().find(|peer| peer.is_for(replica)).filter(|_| replica.is_sent_effects());
-                peer.and_then(|peer| peer.ticket).inspect(|ticket| replica.last_sent.set(*ticket))
+                let receiver = receivers.iter().find(|receiver| receiver.gets(replica));
+                receiver.and_then(|receiver| receiver.ticket).inspect(|ticket| replica.last_sent.set(*ticket))
             };
-            recorded.note(changes[0].key.slot(), log, log.replicas.iter().map(ticket));
+            recorded.note(slot.slot(), &slot.log, slot.log.replicas.iter().map(ticket));
         }
     }
 
     /// Gives the changes of one slot their sequence number. `None` if nothing needs their record.
-    fn slot_record<'r, 'w>(
-        &'r self,
-        keyspace: &mut Keyspace<'_>,
-        changes: &'r [ChangedKey<'w>],
-    ) -> Option<SlotRecord<'r, 'w>> {
+    fn begin_slot<'r, 'w>(&'r self, changes: &'r [ChangedKey<'w>]) -> Option<SlotChanges<'r, 'w>> {
         let slot = changes[0].key.slot();
         let mut log = self.log(slot).lock();
         if !log.is_owner() {
             return None;
         }
         self.suspend_in(&mut log, slot);
-        let sequence = log.next_sequence();
+        log.next_sequence();
         if !log.replicas.is_empty() {
             self.counts.recorded.fetch_add(changes.len() as u64, Relaxed);
         } else if self.aof().is_none() {
             return None;
         }
-        let mut record = Vec::new();
-        write_changes(keyspace, changes, sequence, &mut record);
-        Some(SlotRecord { changes, log, record })
+        Some(SlotChanges { changes, log, record: SlotRecord::default() })
+    }
+
+    /// The slot's record, for a replica that applies the command's renames first, or for one that does not.
+    fn slot_record(
+        &self,
+        keyspace: &mut Keyspace<'_>,
+        slot: &SlotChanges<'_, '_>,
+        follows_renames: bool,
+    ) -> SlotRecord {
+        let changes =
+            slot.changes.iter().filter_map(|it| if follows_renames { renames::rest_of(it) } else { Some(*it) });
+        let (place, mut bytes) = ((slot.slot(), slot.log.position.sequence), Vec::new());
+        let values = write_changes(keyspace, place, changes, self.pieces_from(), &mut bytes);
+        SlotRecord { bytes, values }
+    }
+
+    /// The joint record with the slots that the peer replicates.
+    fn record_for(
+        &self,
+        keyspace: &mut Keyspace<'_>,
+        receiver: &Receiver,
+        slots: &[SlotChanges<'_, '_>],
+        renames: &[Rename<'_>],
+        encoded_renames: &[u8],
+    ) -> SlotRecord {
+        let own = || slots.iter().filter(|slot| slot.replica_at(receiver).is_some());
+        let is_complete =
+            |number| own().any(|it| it.slot() == number && it.replica_at(receiver).is_some_and(Replica::is_following));
+        if renames.iter().flat_map(Rename::slots).all(is_complete) {
+            return SlotRecord::joint(encoded_renames, own().map(|slot| &slot.record));
+        }
+        let with_values: Vec<_> = own().map(|slot| self.slot_record(keyspace, slot, false)).collect();
+        SlotRecord::joint(&[], with_values.iter())
+    }
+}
+
+impl SlotRecord {
+    fn joint<'s>(renames: &'s [u8], slots: impl Iterator<Item = &'s SlotRecord> + Clone) -> SlotRecord {
+        /// The bytes of a joint record's own head.
+        const HEAD: usize = 8;
+        let parts = std::iter::once(renames).chain(slots.clone().map(|slot| &slot.bytes[..]));
+        let mut bytes = Vec::with_capacity(HEAD + parts.clone().map(<[u8]>::len).sum::<usize>());
+        Writer::joint(&mut bytes, parts);
+        SlotRecord { bytes, values: slots.flat_map(|slot| slot.values.iter().cloned()).collect() }
     }
 }

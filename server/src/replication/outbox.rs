@@ -24,7 +24,9 @@ use forebay_cluster::peer::{MAX_CONTENT, MAX_PIECE, inline};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::huge::OutgoingValue;
 use crate::base::budget;
+use crate::base::pieces::LONGEST_WAIT;
 
 /// The most bytes that may wait for a peer. If more wait when a record is added, all are dropped
 /// and the stream to the peer ends. The next stream begins with the owner's position of each slot,
@@ -78,6 +80,8 @@ pub(super) struct Outbox {
     /// Increases whenever the outbox drops its records, under the lock of `state`. Records for an
     /// earlier generation are refused, because the records before them were dropped.
     generation: AtomicU64,
+    /// Notified when a record with huge values is added.
+    has_values: Notify,
 }
 
 /// The time at which a record leaves.
@@ -116,6 +120,10 @@ struct State {
     /// The records of at least [`LARGE_RECORD`] bytes that are not taken completely, the oldest
     /// first.
     large: VecDeque<LargeRecord>,
+    /// The huge value for each gap, which is an empty frame in `closed`.
+    values: VecDeque<Arc<OutgoingValue>>,
+    /// The last time at which the stream has made progress while `values` waited.
+    values_moved_at: Option<Instant>,
     is_cut: bool,
     sender_waits: bool,
     /// The earliest time of the next batch.
@@ -143,7 +151,8 @@ struct LargeRecord {
 
 /// One record or several, to be pushed to one or more peers.
 pub(super) struct Shared<'r> {
-    has_gap: bool,
+    /// The huge values that are sent before the records.
+    values: &'r [Arc<OutgoingValue>],
     records: u64,
     /// Large parts, which all outboxes share. They come before `bytes`.
     parts: Vec<Bytes>,
@@ -162,12 +171,13 @@ impl<'r> Shared<'r> {
         if bytes.len() >= SHARED_FROM {
             parts.push(budget::exact(std::mem::take(bytes)));
         }
-        Shared { has_gap: false, records, parts, bytes }
+        Shared { values: &[], records, parts, bytes }
     }
 
-    /// One record, before which the sender takes an empty frame ([`super::huge`]).
-    pub(super) fn after_gap(bytes: &'r mut Vec<u8>) -> Self {
-        Shared { has_gap: true, ..Shared::new(bytes, 1) }
+    /// Sends these values in pieces before the record ([`super::huge`]).
+    #[inline]
+    pub(super) fn after(self, values: &'r [Arc<OutgoingValue>]) -> Self {
+        Shared { values, ..self }
     }
 
     fn len(&self) -> usize {
@@ -178,7 +188,8 @@ impl<'r> Shared<'r> {
 impl Outbox {
     pub(super) fn new() -> Outbox {
         let sender = Arc::<Sender>::default();
-        Outbox { state: Mutex::default(), waker: Arc::clone(&sender).into(), sender, generation: AtomicU64::new(0) }
+        let (state, generation, has_values) = Default::default();
+        Outbox { state, waker: Arc::clone(&sender).into(), sender, generation, has_values }
     }
 
     /// Adds records, and returns the number of the last one. The numbers count all records that
@@ -200,6 +211,10 @@ impl Outbox {
         if state.queued > LEAST_LIMIT && state.queued - state.largest() > limit() {
             self.cut(&mut state);
             return None;
+        }
+        if !record.values.is_empty() {
+            state.add_values(record.values);
+            self.has_values.notify_one();
         }
         state.add(record);
         self.deliver(&mut state, delivery);
@@ -348,6 +363,41 @@ impl Outbox {
         frame
     }
 
+    /// Takes the value for the gap that [`Self::take`] has returned. `None` if the records were dropped.
+    pub(super) fn take_value(&self) -> Option<Arc<OutgoingValue>> {
+        let mut state = self.state.lock();
+        if state.is_cut { None } else { state.values.pop_front() }
+    }
+
+    pub(super) fn has_values(&self) -> bool {
+        !self.state.lock().values.is_empty()
+    }
+
+    /// Notes that a piece of a value was sent.
+    pub(super) fn note_piece(&self) {
+        self.state.lock().values_moved_at = Some(Instant::now());
+    }
+
+    /// Drops the records if huge values are among them, because writes of their keys wait for them.
+    pub(super) fn drop_values(&self) {
+        let mut state = self.state.lock();
+        if !state.values.is_empty() {
+            self.cut(&mut state);
+        }
+    }
+
+    /// Calls [`Self::drop_values`] whenever the stream has not moved for [`LONGEST_WAIT`], or is not open.
+    pub(super) async fn drop_stuck_values(&self) -> ! {
+        loop {
+            let deadline = self.state.lock().values_deadline();
+            match deadline {
+                None => self.has_values.notified().await,
+                Some(at) if at > Instant::now() => tokio::time::sleep_until(at.into()).await,
+                Some(_) => self.drop_values(),
+            }
+        }
+    }
+
     /// Waits until a batch is due that no worker looks after.
     pub(super) async fn batch_due(&self) {
         let Some(at) = self.state.lock().timer() else { return std::future::pending().await };
@@ -384,11 +434,26 @@ impl State {
         let next_batch = now + BATCH_INTERVAL;
         let has_paused = self.next_batch.is_none_or(|last| next_batch >= last + STREAK_PAUSE);
         self.streak = if has_paused { 1 } else { self.streak.saturating_add(1) };
-        (self.next_batch, self.is_timed) = (Some(next_batch), false);
+        (self.next_batch, self.is_timed, self.values_moved_at) = (Some(next_batch), false, Some(now));
     }
 
     fn must_ask(&self) -> bool {
         self.awaited > self.asked && !self.has_readers
+    }
+
+    #[cold]
+    fn add_values(&mut self, values: &[Arc<OutgoingValue>]) {
+        if self.values.is_empty() {
+            self.values_moved_at = Some(Instant::now());
+        }
+        self.close();
+        self.closed.extend(values.iter().map(|_| Bytes::new()));
+        self.values.extend(values.iter().cloned());
+    }
+
+    /// The time at which the waiting values count as stuck.
+    fn values_deadline(&self) -> Option<Instant> {
+        self.values_moved_at.filter(|_| !self.values.is_empty()).map(|at| at + LONGEST_WAIT)
     }
 
     fn add(&mut self, record: &Shared<'_>) {
@@ -396,10 +461,6 @@ impl State {
         self.queued += record.len();
         if record.len() >= LARGE_RECORD {
             self.large.push_back(LargeRecord { len: record.len(), end: self.taken + self.queued as u64 });
-        }
-        if record.has_gap {
-            self.close();
-            self.closed.push_back(Bytes::new());
         }
         for part in &record.parts {
             if part.len() < SHARED_FROM {
@@ -451,6 +512,7 @@ impl State {
         self.closed.clear();
         self.queued = 0;
         self.large.clear();
+        self.values.clear();
     }
 }
 

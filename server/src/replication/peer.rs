@@ -133,6 +133,7 @@ impl Peer {
     /// Notes that the peer no longer has replicas of this node's slots.
     pub(super) fn retire(&self) {
         self.is_retired.store(true, Relaxed);
+        self.outbox.drop_values();
         self.outbox.wake();
     }
 

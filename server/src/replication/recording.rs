@@ -5,19 +5,22 @@
 //! become visible together on the replicas, even if the owner dies.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::SlotSet;
-use forebay_store::{Garbage, Key, Keyspace, Store, ValueRef};
+use forebay_store::{Encoded, Garbage, Key, Keyspace, Store, ValueRef};
 use smallvec::SmallVec;
 
 use super::Replication;
 use super::ack::Recorded;
 use super::aof::AppendOnlyLog;
 use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
+use super::huge::OutgoingValue;
 use super::outbox::{Delivery, Shared};
+use super::renames;
 use super::replica_state::Event;
 use super::slot_log::{Replica, SlotLog};
 use crate::base::changes::{KeyChange, Replay};
@@ -45,7 +48,19 @@ thread_local! {
 pub(super) struct ChangedKey<'c> {
     pub(super) key: Key<'c>,
     /// If this is empty, the whole value is sent.
-    changes: &'c [KeyChange<'c>],
+    pub(super) changes: &'c [KeyChange<'c>],
+}
+
+/// The huge values that a record lacks, because they are sent in pieces before it.
+pub(super) type HugeValues = Vec<Arc<OutgoingValue>>;
+
+/// The part of an entry that its effect lacks.
+enum Rest {
+    Nothing,
+    /// The bytes of a large string, which must follow the record.
+    String(Bytes),
+    /// The whole value.
+    Value,
 }
 
 impl Replication {
@@ -71,16 +86,17 @@ impl Replication {
     }
 
     fn record_several(&self, keyspace: &mut Keyspace<'_>, changes: &mut [KeyChange<'_>], recorded: &mut Recorded) {
+        let renames = renames::select(changes, self.has_huge_effects.load(Relaxed) && self.guards.has(Guard::Record));
         // The sort is stable, so the changes of a key keep their order.
         changes.sort_by_key(|KeyChange { key, .. }| (key.slot(), key.hash(), key.db(), key.bytes()));
         let by_key = changes.chunk_by(|one, next| one.key.is_same(&next.key));
         let keys: SmallVec<_, 4> = by_key.map(|changes| self.changed_key(changes)).collect();
         let share_slot = keys.iter().all(|changed| changed.key.slot() == keys[0].key.slot());
         let may_join = keys.len() > 1 && self.guards.has(Guard::Record);
-        if may_join && share_slot {
+        if may_join && share_slot && renames.is_empty() {
             self.record_together(keyspace, &keys, recorded);
         } else if may_join {
-            self.record_joint(keyspace, &keys, recorded);
+            self.record_joint(keyspace, &keys, &renames, recorded);
         } else {
             for changed in &keys {
                 self.record_change(keyspace, changed, recorded);
@@ -206,13 +222,15 @@ impl Replication {
         log: &mut SlotLog,
         slot: u16,
         record: &mut Vec<u8>,
-        large: Option<Bytes>,
+        (large, values): (Option<Bytes>, &[Arc<OutgoingValue>]),
         recorded: &mut Recorded,
     ) {
         let mut tickets = SmallVec::<Option<u64>, 4>::new();
-        self.backlog.keep_own(&mut log.last_effect, record, large.as_deref().unwrap_or_default());
+        if values.is_empty() {
+            self.backlog.keep_own(&mut log.last_effect, record, large.as_deref().unwrap_or_default());
+        }
         let parts = large.map_or_else(Vec::new, |large| vec![std::mem::take(record).into(), large]);
-        log.send(Shared::with_parts(parts, record, 1), Delivery::Batched, |ticket| tickets.push(ticket));
+        log.send(Shared::with_parts(parts, record, 1).after(values), Delivery::Batched, |ticket| tickets.push(ticket));
         recorded.note(slot, log, tickets);
     }
 
@@ -247,13 +265,37 @@ impl Replication {
             return;
         }
         with_scratch(|record| {
-            let large = write_effect(keyspace, change, sequence, record);
+            let large = match write_effect(keyspace, change, sequence, self.pieces_from(), record) {
+                Rest::Nothing => None,
+                Rest::String(bytes) => Some(bytes),
+                Rest::Value => {
+                    let values = Vec::from_iter(OutgoingValue::begin(keyspace, key));
+                    return self.publish(keyspace, log, (key.slot(), 1), (record, values), aof, recorded);
+                }
+            };
             recorded.awaits_disk |= aof.is_some_and(|aof| aof.append_encoded([&record[..]], large.as_ref()));
             if !log.replicas.is_empty() {
                 self.counts.recorded.fetch_add(1, Relaxed);
-                self.send_record(log, key.slot(), record, large, recorded);
+                self.send_record(log, key.slot(), record, (large, &[]), recorded);
             }
         });
+    }
+
+    /// Logs and sends the record of a slot, which has the changes of so many keys.
+    fn publish(
+        &self,
+        keyspace: &mut Keyspace<'_>,
+        log: &mut SlotLog,
+        (slot, keys): (u16, usize),
+        (record, values): (&mut Vec<u8>, HugeValues),
+        aof: Option<&AppendOnlyLog>,
+        recorded: &mut Recorded,
+    ) {
+        recorded.awaits_disk |= aof.is_some_and(|aof| aof.append_own(keyspace, [&record[..]], !values.is_empty()));
+        if !log.replicas.is_empty() {
+            self.counts.recorded.fetch_add(keys as u64, Relaxed);
+            self.send_record(log, slot, record, (None, &values), recorded);
+        }
     }
 
     /// Sends several changes of one slot in one record.
@@ -269,35 +311,44 @@ impl Replication {
             return;
         }
         let mut record = Vec::new();
-        write_changes(keyspace, changes, sequence, &mut record);
-        recorded.awaits_disk |= self.aof().is_some_and(|aof| aof.append_encoded([&record[..]], None));
-        if !log.replicas.is_empty() {
-            self.counts.recorded.fetch_add(changes.len() as u64, Relaxed);
-            self.send_record(&mut log, slot, &mut record, None, recorded);
+        let values =
+            write_changes(keyspace, (slot, sequence), changes.iter().copied(), self.pieces_from(), &mut record);
+        if record.len() > LENGTH + MAX_RECORD {
+            record.clear();
+            write_removals(changes, sequence, &mut record);
         }
+        self.publish(keyspace, &mut log, (slot, changes.len()), (&mut record, values), self.aof(), recorded);
     }
 }
 
-/// Writes the changes of one slot as one record.
-pub(super) fn write_changes(
+/// Writes the changes of one slot as one record, without the values of `limit` bytes or more.
+pub(super) fn write_changes<'c>(
     keyspace: &mut Keyspace<'_>,
-    changes: &[ChangedKey<'_>],
-    sequence: u64,
+    (slot, sequence): (u16, u64),
+    changes: impl Iterator<Item = ChangedKey<'c>>,
+    limit: usize,
     record: &mut Vec<u8>,
-) {
-    Writer::together(record, changes[0].key.slot(), sequence, |out| {
+) -> HugeValues {
+    let mut values = Vec::new();
+    Writer::together(record, slot, sequence, |out| {
         let mut effect = Vec::new();
         for change in changes {
             effect.clear();
-            let large = write_effect(keyspace, change, sequence, &mut effect);
-            out.extend_from_slice(&effect);
-            out.extend_from_slice(&large.unwrap_or_default());
+            let key = &change.key;
+            match write_effect(keyspace, &change, sequence, limit, &mut effect) {
+                Rest::Nothing => out.extend_from_slice(&effect),
+                Rest::String(bytes) if bytes.len() < limit => {
+                    out.extend_from_slice(&effect);
+                    out.extend_from_slice(&bytes);
+                }
+                Rest::String(_) | Rest::Value => {
+                    Effect::Put { db: key.db(), key: key.bytes(), entry: &[] }.write_record(slot, sequence, out);
+                    values.extend(OutgoingValue::begin(keyspace, key));
+                }
+            }
         }
     });
-    if record.len() > LENGTH + MAX_RECORD {
-        record.clear();
-        write_removals(changes, sequence, record);
-    }
+    values
 }
 
 /// Writes the removal of the changed keys of one slot. As for a single key, changes that are too
@@ -309,30 +360,33 @@ pub(super) fn write_removals(changes: &[ChangedKey<'_>], sequence: u64, record: 
     Record::Effect { slot, sequence, effect: Effect::Together { effects } }.write(record);
 }
 
-/// Writes the effect of a change into `record`, except the bytes of a large string, which it
-/// returns. The caller must send these bytes after `record`.
+/// Writes the effect of a change into `record`. It copies no value of `limit` bytes or more.
 fn write_effect(
     keyspace: &mut Keyspace<'_>,
     ChangedKey { key, changes }: &ChangedKey<'_>,
     sequence: u64,
+    limit: usize,
     record: &mut Vec<u8>,
-) -> Option<Bytes> {
+) -> Rest {
     let (slot, db, name) = (key.slot(), key.db(), key.bytes());
     if write_as_run(keyspace, key, changes, sequence, record) {
-        return None;
+        return Rest::Nothing;
     }
-    let mut is_there = false;
-    let large = Writer::put(record, slot, sequence, db, name).value(|out| {
-        let mut large = None;
-        is_there = keyspace.encode_parts(key, out, &mut large);
-        large
+    let mut encoded = Encoded::Missing;
+    Writer::put(record, slot, sequence, db, name).value(|out| {
+        encoded = keyspace.encode_parts(key, out, limit);
+        if let Encoded::Before(string) = &encoded { Some(string.clone()) } else { None }
     });
-    if is_there && record.len() + large.as_ref().map_or(0, Bytes::len) <= LENGTH + MAX_RECORD {
-        return large;
+    match encoded {
+        Encoded::Whole if record.len() <= LENGTH + MAX_RECORD => Rest::Nothing,
+        Encoded::Before(string) if record.len() + string.len() <= LENGTH + MAX_RECORD => Rest::String(string),
+        Encoded::TooLarge => Rest::Value,
+        Encoded::Missing | Encoded::Whole | Encoded::Before(_) => {
+            record.clear();
+            Record::Effect { slot, sequence, effect: Effect::Remove { db, key: name } }.write(record);
+            Rest::Nothing
+        }
     }
-    record.clear();
-    Record::Effect { slot, sequence, effect: Effect::Remove { db, key: name } }.write(record);
-    None
 }
 
 /// Writes the commands that have changed a key as its effect, if the resulting value is large
@@ -368,7 +422,7 @@ fn write_as_run(
 
 fn args_of(replay: Replay<'_>) -> SmallVec<&[u8], 8> {
     match replay {
-        Replay::Value => SmallVec::new(),
+        Replay::Value | Replay::Renamed(_) => SmallVec::new(),
         Replay::Request(args) => args.iter().collect(),
         Replay::Command(args) => args.iter().map(Vec::as_slice).collect(),
     }

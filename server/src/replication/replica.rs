@@ -19,7 +19,7 @@ use super::aof::DiskAcks;
 use super::backlog::Lane;
 use super::effect::{Effect, Lag, MalformedRecord, Record, ReplicaReply};
 use super::frames::{Assembler, whole_records};
-use super::huge::IncomingValue;
+use super::huge::Arrivals;
 use super::outbox::FRAME;
 use super::pacing::Pacing;
 use super::read_leases::{LeaseHolder, ReplicaReads};
@@ -80,8 +80,7 @@ struct Follower<'s> {
     host: &'s dyn Host,
     source: Source<'s>,
     holder: LeaseHolder<'s>,
-    /// The huge value whose pieces are arriving.
-    arrival: Option<IncomingValue>,
+    arrivals: Arrivals,
     pacing: Pacing,
     disk_acks: DiskAcks,
     /// The count of the numbered records so far, which acknowledgements report.
@@ -91,9 +90,9 @@ struct Follower<'s> {
 
 impl<'s> Follower<'s> {
     fn new(replication: &'s Replication, host: &'s dyn Host, source: Source<'s>) -> Self {
-        let (holder, (arrival, pacing, disk_acks, records, replies)) =
+        let (holder, (arrivals, pacing, disk_acks, records, replies)) =
             (LeaseHolder::new(replication, source.stream), Default::default());
-        Follower { replication, host, source, holder, arrival, pacing, disk_acks, records, replies }
+        Follower { replication, host, source, holder, arrivals, pacing, disk_acks, records, replies }
     }
 
     /// Applies a frame's records, and returns the replies if they are due. A timer passes an empty frame.
@@ -106,9 +105,7 @@ impl<'s> Follower<'s> {
         if !self.source.is_latest() {
             return Err(PeerStreamError::Superseded);
         }
-        if let Some(arrival) = &mut self.arrival {
-            replication.review(self.source.stream, arrival);
-        }
+        replication.review(self.source.stream, &mut self.arrivals);
         let (time, has_readers) = (host.now(), replication.has_readers() || self.holder.is_active());
         if frame.len() >= FRAME || stall::is_on() {
             inline::yield_to_runtime().await;
@@ -163,7 +160,7 @@ impl<'s> Follower<'s> {
         if let Record::Piece { slot, db, key, piece } = *record {
             let key = host.store().key(db, slot, key);
             return Ok(replication
-                .take_piece(host, source.stream, &mut self.arrival, &key, piece)
+                .take_piece(host, source.stream, &mut self.arrivals, &key, &bytes.slice_ref(piece))
                 .or(Err(MalformedRecord))?);
         }
         replication.catch_up_with(record).await?;
@@ -171,7 +168,9 @@ impl<'s> Follower<'s> {
         loop {
             if let Some(keyspace) = lock_unless_saving(host, record, now) {
                 let numbered = (self.records, record, bytes);
-                for reply in replication.apply_record(host, keyspace, &source, numbered, &mut self.arrival)? {
+                for reply in
+                    replication.apply_record(host, keyspace, &source, numbered, std::mem::take(&mut self.arrivals))?
+                {
                     reply.write(&mut self.replies);
                 }
                 return Ok(());
@@ -232,7 +231,7 @@ impl Replication {
                 () = self.has_request.notified() => Bytes::new(),
                 () = follower.disk_acks.due(self.aof()), if self.aof().is_some() => Bytes::new(),
                 () = &mut renewal, if next_renewal.is_some() => Bytes::new(),
-                () = async { tokio::time::sleep(REVIEW_INTERVAL).await }, if follower.arrival.is_some() => Bytes::new(),
+                () = async { tokio::time::sleep(REVIEW_INTERVAL).await }, if !follower.arrivals.is_empty() => Bytes::new(),
             };
             if let Some(replies) = follower.on_frame(frame, &mut assembler).await? {
                 send(replies).await?;
@@ -297,9 +296,8 @@ impl Replication {
         mut keyspace: Keyspace<'_>,
         source: &Source<'_>,
         (number, record, bytes): (u64, &Record<'_>, &Bytes),
-        arrival: &mut Option<IncomingValue>,
+        mut arrived: Arrivals,
     ) -> Result<SmallVec<ReplicaReply, 1>, PeerStreamError> {
-        let mut arrived = arrival.take().and_then(|arrival| arrival.entry);
         let (Source { from, stream, lane, .. }, records) = (*source, records_of_slots(record));
         // Checked under the locks: if a newer stream begins after this check, its records of the
         // slots are applied after this record.
@@ -307,7 +305,9 @@ impl Replication {
             return Err(PeerStreamError::Superseded);
         }
         let has_other_owner = |record: &Record<'_>| self.log(record.slot()).lock().has_other_owner(from);
-        let is_refused = records.len() > 1 && records.iter().any(has_other_owner);
+        let (renames, has_values) = (record.renames(), !arrived.is_empty());
+        let is_refused = records.len() > 1 && records.iter().any(has_other_owner)
+            || !renames.is_empty() && !self.apply_renames(&mut keyspace, stream, renames, records);
         let (mut replies, mut logged) = (SmallVec::new(), SmallVec::<_, 4>::new());
         for (record, encoded) in records.iter().zip(record.encoded_parts(bytes)) {
             let (slot, mut log) = (record.slot(), self.log(record.slot()).lock());
@@ -323,7 +323,8 @@ impl Replication {
             };
             match record {
                 Record::Effect { effect, .. } if done.is_ok() => {
-                    if log.state().is_advancing() {
+                    // A partial sync has neither pieces nor other slots.
+                    if log.state().is_advancing() && !has_values && renames.iter().all(|it| it.to.slot != slot) {
                         self.backlog.keep_applied(lane, &mut log.last_effect, encoded);
                     }
                     self.count_writes(host, slot, effect);
@@ -349,7 +350,11 @@ impl Replication {
             replies.extend(failure);
         }
         if let Some(aof) = self.aof().filter(|_| !logged.is_empty()) {
-            aof.append_records(&logged, false);
+            if renames.is_empty() && !has_values {
+                aof.append_records(&logged, false);
+            } else {
+                aof.append_huge(&mut keyspace, renames, &logged.into_iter().cloned().collect::<Vec<_>>(), false);
+            }
         }
         let garbage = std::mem::take(keyspace.garbage());
         drop(keyspace);
@@ -428,7 +433,7 @@ fn is_quick(record: &Record<'_>, flushes: &mut usize) -> bool {
 
 fn records_of_slots<'a, 'r>(record: &'a Record<'r>) -> &'a [Record<'r>] {
     match record {
-        Record::Joint { effects } => effects,
+        Record::Joint { effects, .. } => effects,
         record => std::slice::from_ref(record),
     }
 }
@@ -439,14 +444,16 @@ fn lock_unless_saving<'h>(host: &'h dyn Host, record: &Record<'_>, now: UnixMill
     // as expired.
     let now = record.time().unwrap_or(now);
     let mut keyspace = match record {
-        Record::Joint { effects } => host.store().lock_slots(effects.iter().map(Record::slot), now),
+        Record::Joint { effects, .. } => host.store().lock_slots(effects.iter().map(Record::slot), now),
         record => host.store().lock(record.slot(), now),
     };
     let waits = |record: &Record<'_>| match record {
         Record::Effect { slot, effect, .. } => waits_for_save(host, &mut keyspace, *slot, effect),
         _ => false,
     };
-    (!(host.is_saving() && records_of_slots(record).iter().any(waits))).then_some(keyspace)
+    // A rename copies nothing, so it need not wait, and neither need the removal of its source.
+    (!(host.is_saving() && record.renames().is_empty() && records_of_slots(record).iter().any(waits)))
+        .then_some(keyspace)
 }
 
 fn waits_for_save(host: &dyn Host, keyspace: &mut Keyspace<'_>, slot: u16, effect: &Effect<'_>) -> bool {

@@ -11,6 +11,7 @@ use forebay_cluster::NodeNumber;
 use forebay_cluster::peer::inline;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::effect::{MalformedRecord, ReplicaReply};
 use super::frames::Assembler;
@@ -20,7 +21,6 @@ use super::peer::Peer;
 use super::read_leases::ReadLease;
 use super::{EffectStream, Host, Replication, pacing};
 use crate::base::guards::Guard;
-use crate::base::pieces::LONGEST_WAIT;
 
 /// The pause before a stream is opened again, after it could not be opened or has ended. The pause
 /// doubles each time, up to the longest one. After a stream that lasted longer than
@@ -105,19 +105,9 @@ impl Replication {
             let has_more = full_syncs.step(self, host);
             match peer.outbox.take() {
                 Some(gap) if gap.is_empty() => {
-                    let Some(departure) = full_syncs.departures.pop_front() else { return };
+                    let Some(value) = peer.outbox.take_value() else { continue };
                     inline::yield_to_runtime().await;
-                    if !departure.send(&outgoing, &self.counts.sync_steps).await {
-                        tracing::warn!(
-                            peer = peer.number.0,
-                            "a peer has not taken a large value in time, and gets it again"
-                        );
-                        return;
-                    }
-                }
-                // Writes wait for the lent values, so the peer must not hang.
-                Some(frame) if !full_syncs.departures.is_empty() => {
-                    if outgoing.send_timeout(frame, LONGEST_WAIT).await.is_err() {
+                    if !self.send_value(peer, value, &outgoing).await {
                         return;
                     }
                 }
@@ -247,7 +237,14 @@ impl Streams {
             if self.by_peer.contains_key(number) {
                 continue;
             }
+            // A task of its own, because the stream's task is polled for each message.
+            let watched = Arc::clone(peer);
+            let watch = AbortOnDropHandle::new(tokio::spawn(async move { watched.outbox.drop_stuck_values().await }));
             let stream = keep_stream(Arc::clone(replication), Arc::clone(host), Arc::clone(opener), Arc::clone(peer));
+            let stream = async move {
+                stream.await;
+                drop(watch);
+            };
             self.tasks.spawn(inline::task(forebay_tasks::essential("replicas", stream)));
             self.by_peer.insert(*number, Arc::clone(peer));
         }

@@ -42,6 +42,7 @@ use crate::stream::{BlockLimits, Stream};
 use crate::string::{changed_value, compact_shared, text_value};
 use crate::varint::{checked_varint, encode_varint};
 
+pub(crate) use pieces::Arrived;
 pub use pieces::{ArrivingEntry, LentEntry};
 
 const VERSION: u8 = 1;
@@ -72,6 +73,18 @@ const NO_DEADLINE: UnixMillis = -1;
 
 /// The number of a [`Kind::Collection`] is this plus the number of its [`ObjectType`].
 const COLLECTION: u8 = 2;
+
+/// The result of [`Keyspace::encode_parts`](crate::Keyspace::encode_parts).
+pub enum Encoded {
+    /// The key has no entry.
+    Missing,
+    /// The buffer has the whole entry.
+    Whole,
+    /// The buffer has the entry except these bytes of a large string, which must follow it.
+    Before(Bytes),
+    /// The buffer has nothing of the entry.
+    TooLarge,
+}
 
 /// The bytes are not an encoded entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,14 +118,29 @@ pub(crate) fn encode(entry: &Entry, out: &mut Vec<u8>) {
 /// caller must send them after `out`.
 pub(crate) fn encode_parts(entry: &Entry, out: &mut Vec<u8>) -> Option<Bytes> {
     encode_head(entry, out);
-    let large = match entry.value() {
-        ValueView::Big(string) => string.shared().filter(|bytes| bytes.len() >= NOT_COPIED),
-        _ => None,
-    };
+    let large = uncopied(entry);
     if large.is_none() {
         encode_value(entry.value(), out, &mut |_| true);
     }
     large
+}
+
+/// As [`encode_parts`], unless that would copy `limit` bytes or more.
+#[inline]
+pub(crate) fn encode_below(entry: &Entry, out: &mut Vec<u8>, limit: usize) -> Encoded {
+    if entry.is_large() && entry.allocated() >= limit && uncopied(entry).is_none() {
+        return Encoded::TooLarge;
+    }
+    encode_parts(entry, out).map_or(Encoded::Whole, Encoded::Before)
+}
+
+/// The bytes of a string that is sent without a copy.
+#[inline]
+fn uncopied(entry: &Entry) -> Option<Bytes> {
+    match entry.value() {
+        ValueView::Big(string) => string.shared().filter(|bytes| bytes.len() >= NOT_COPIED),
+        _ => None,
+    }
 }
 
 fn encode_head(entry: &Entry, out: &mut Vec<u8>) {

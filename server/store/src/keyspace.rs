@@ -122,6 +122,11 @@ impl<'s> Keyspace<'s> {
         self.now
     }
 
+    /// As [`Store::key`].
+    pub fn key<'k>(&self, db: u16, slot: u16, bytes: &'k [u8]) -> Key<'k> {
+        self.store.key(db, slot, bytes)
+    }
+
     /// True if [`Store::lock_all`] has made the view.
     #[inline]
     pub fn holds_all(&self) -> bool {

@@ -70,7 +70,7 @@ pub use compaction::{Compaction, CompactionStep};
 pub use counters::StoreCounters;
 pub use database::INTERNAL_DB as KEPT;
 pub use digest::DigestLimits;
-pub use encoded::{ArrivingEntry, LentEntry, Malformed, is_loaded_entry};
+pub use encoded::{ArrivingEntry, Encoded, LentEntry, Malformed, is_loaded_entry};
 pub use entry::FillInfo;
 pub use entry_ref::{EntryRef, ValueRef};
 pub use eviction::{EvictStep, EvictionObserver, EvictionPolicy, EvictionScope, UnknownPolicy};

@@ -54,8 +54,11 @@ impl Store {
     /// # Panics
     /// If the number of shards is not a power of two up to 256.
     pub fn new(config: StoreConfig) -> Self {
+        Store::with_seed(config, HashSeed::new(config.seed))
+    }
+
+    fn with_seed(config: StoreConfig, seed: HashSeed) -> Self {
         let placement = Placement::new(config.shards);
-        let seed = HashSeed::new(config.seed);
         let watch = Arc::new(Watch::default());
         let totals = Arc::new(Totals::default());
         let shard =
@@ -72,6 +75,11 @@ impl Store {
             totals,
             lent: Arc::default(),
         }
+    }
+
+    /// An empty store of one shard, which accepts the keys and the entries of this one.
+    pub fn scratch(&self) -> Store {
+        Store::with_seed(StoreConfig { shards: 1, databases: self.databases, seed: 0 }, self.seed)
     }
 
     /// The number of databases that clients can select. [`INTERNAL_DB`] does not count.

@@ -158,6 +158,10 @@ fn restore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
     room.take(2 * call.arg(3).len())?;
     let mut value = payload::read_value(call.arg(3), largest_value(call)).map_err(bad_payload)?;
     value.move_to(keyspace, key, deadline);
+    if keyspace.lists_changes() && call.arg(3).len() >= LentEntry::HUGE {
+        // With a list of changes, replicas get the value in pieces instead of the request.
+        call.session.run.changes.get_or_insert_default();
+    }
     if keyspace.peek(key).is_some() {
         keyspace.set_usage(key, options.idle_seconds, options.frequency);
         call.notify(keyspace, Classes::GENERIC, "restore", key);

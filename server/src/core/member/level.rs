@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::state::Placement;
-use forebay_cluster::{ClusterState, Release};
+use forebay_cluster::{ClusterState, Release, levels};
 
 use super::LocalMember;
 
@@ -23,6 +23,7 @@ impl LocalMember {
         if state.members().next().is_some() {
             let _unchanged = self.level.fetch_update(|known| (level > known).then_some(level));
         }
+        self.replication.has_huge_effects.store(self.has_level(levels::HUGE_EFFECTS), Relaxed);
         self.replication.is_together.store(state.placement() == Placement::Together, Relaxed);
     }
 }

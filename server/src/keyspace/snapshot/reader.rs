@@ -16,7 +16,7 @@ use tracing::{error, warn};
 use super::head::Unreadable;
 use super::{FileHead, Snapshots, belongs_to_the_database, names};
 use crate::replication::Host;
-use crate::replication::aof::replay::LogReplay;
+use crate::replication::aof::replay::{LogReplay, Sources};
 use crate::replication::aof::uses::LogUses;
 
 pub(super) struct Reader<'r> {
@@ -63,7 +63,8 @@ impl<'r> Reader<'r> {
         let (core, log) = (&self.snapshots.core, self.snapshots.log.as_ref().zip(self.head.log));
         let uses = log.map(|(log, start)| log.uses(start.segment, &core.store)).transpose()?.unwrap_or_default();
         let now = core.time_of_replicas(core.clock.unix_millis());
-        let (contents, positions) = (self.read_snapshot(path, &uses, now)?, self.head.positions.clone());
+        let sources = Sources { slots: uses.sources_of(self.wanted), store: core.store.scratch() };
+        let (contents, positions) = (self.read_snapshot(path, &uses, &sources, now)?, self.head.positions.clone());
         let Some((log, start)) = log else {
             return Ok(Contents { positions, ..contents });
         };
@@ -71,6 +72,7 @@ impl<'r> Reader<'r> {
             host,
             replication: self.snapshots.core.member().map(|member| &*member.replication),
             slots: self.wanted,
+            sources: &sources,
             accepts: &|db, key| self.accepts(db, key),
             saved_at: start.saved_at,
             now,
@@ -95,7 +97,13 @@ impl<'r> Reader<'r> {
         Ok(Contents { positions, changes, logged, ..contents })
     }
 
-    fn read_snapshot(&self, path: &Path, uses: &LogUses, now: UnixMillis) -> Result<Contents, Unreadable> {
+    fn read_snapshot(
+        &self,
+        path: &Path,
+        uses: &LogUses,
+        sources: &Sources,
+        now: UnixMillis,
+    ) -> Result<Contents, Unreadable> {
         let (mut reader, mut contents) = (RdbReader::new(File::open(path)?)?, Contents::default());
         let (core, mut lacks_functions) = (&self.snapshots.core, self.head.libraries.is_empty());
         let (store, saved_at) = (&core.store, self.head.log.map_or(now, |log| log.saved_at));
@@ -107,6 +115,10 @@ impl<'r> Reader<'r> {
                 }
                 RdbItem::Key { db, key, deadline, value } => {
                     let slot = slot_of(key);
+                    if sources.slots.contains(slot) {
+                        value.move_to(&mut sources.store.lock(slot, saved_at), &store.key(db, slot, key), deadline);
+                        continue;
+                    }
                     if !self.wanted.contains(slot) {
                         continue;
                     }

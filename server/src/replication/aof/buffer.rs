@@ -138,6 +138,11 @@ impl Buffer {
         was_empty || [WRITE_BYTES, slowing_from(limit)].iter().any(|mark| before < *mark && *mark <= self.queued)
     }
 
+    /// The bytes that can be appended before the buffer is full.
+    pub(super) fn room(&self) -> usize {
+        self.open.as_ref().map_or(0, |_| limit().saturating_sub(self.queued))
+    }
+
     /// The bytes that a whole slot may take now. The rest of the buffer stays free for effects.
     pub(super) fn room_for_slot(&self) -> usize {
         self.open.as_ref().map_or(0, |_| (limit() / 2).saturating_sub(self.queued))

@@ -7,11 +7,11 @@ use forebay_cluster::files::ReadError;
 use forebay_cluster::state::{Position, SlotSet};
 use forebay_journal::segments;
 use forebay_resp::Args;
-use forebay_store::{Key, MAX_PREFETCHED, Store, UnixMillis};
+use forebay_store::{Key, Keyspace, MAX_PREFETCHED, Store, UnixMillis};
 
 use super::AppendOnlyLog;
 use super::uses::LogUses;
-use crate::replication::effect::{Effect, Record};
+use crate::replication::effect::{Effect, Record, Rename};
 use crate::replication::frames::whole_records;
 use crate::replication::{Host, Replication};
 
@@ -21,6 +21,7 @@ pub struct LogReplay<'r> {
     /// `None` on a node without a cluster.
     pub replication: Option<&'r Replication>,
     pub slots: &'r SlotSet,
+    pub sources: &'r Sources,
     /// False for a key of a database that must not be restored.
     pub accepts: &'r dyn Fn(u16, &[u8]) -> bool,
     /// The time of the snapshot, at which no entry of the files has expired.
@@ -37,6 +38,13 @@ pub struct LogReplay<'r> {
     pub changes: u64,
     /// The commands that have left a value of another size than at first.
     pub differences: u64,
+}
+
+/// The slots that are read only because keys were renamed from them, in a store of their own. The node may
+/// have newer data of them, or no role for them.
+pub struct Sources {
+    pub slots: SlotSet,
+    pub store: Store,
 }
 
 /// The reason why a log cannot be used.
@@ -78,7 +86,7 @@ impl AppendOnlyLog {
     }
 }
 
-impl LogReplay<'_> {
+impl<'r> LogReplay<'r> {
     fn apply_frame(&mut self, frame: &[u8]) -> Result<(), ReplayError> {
         let (store, mut records) = (self.host.store(), whole_records(frame).peekable());
         while records.peek().is_some() {
@@ -96,16 +104,17 @@ impl LogReplay<'_> {
 
     fn apply(&mut self, record: &Record<'_>) -> Result<(), ReplayError> {
         let (store, slot) = (self.host.store(), record.slot());
-        if !self.slots.contains(slot) {
+        if !self.slots.contains(slot) && !self.sources.slots.contains(slot) {
             return Ok(());
         }
         if let Some(db) = record.unknown_db(&|db| store.has_database(db)) {
             return Err(ReplayError::Database { db, databases: store.databases() });
         }
-        let mut keyspace = store.lock(slot, record.time().unwrap_or(self.saved_at));
-        if self.replication.is_some_and(|replication| !replication.is_being_restored(slot)) {
+        if let Record::Rename(rename) = record {
+            self.rename(rename);
             return Ok(());
         }
+        let Some(mut keyspace) = self.lock(slot, record.time().unwrap_or(self.saved_at)) else { return Ok(()) };
         let current = &mut self.positions[usize::from(slot)];
         match record {
             Record::Begin { position, .. } => {
@@ -138,11 +147,42 @@ impl LogReplay<'_> {
                 if let Some(key) = key.filter(|key| has_expired(key) && !self.uses.is_needed(key, self.records)) {
                     drop(keyspace);
                     // A lookup removes an expired entry.
-                    store.lock(slot, self.now).presence(&key);
+                    let _removed = self.lock(slot, self.now).map(|mut keyspace| keyspace.presence(&key));
                 }
             }
             _ => return Err(ReplayError::Malformed),
         }
         Ok(())
+    }
+
+    /// If the log lacks changes of the source's slot, the target's slot ends before the rename.
+    fn rename(&mut self, Rename { from, to, sequence }: &Rename<'_>) {
+        let is_whole =
+            |slot| self.positions[usize::from(slot)] != Position::default() && !self.interrupted.contains(slot);
+        if !is_whole(to.slot) {
+            return;
+        }
+        let source = self.lock(from.slot, self.saved_at).filter(|_| is_whole(from.slot));
+        let Some(entry) = source.map(|mut keyspace| keyspace.take(&from.key_in(&keyspace))) else {
+            self.interrupted.insert(to.slot);
+            return;
+        };
+        let Some(mut keyspace) = self.lock(to.slot, self.saved_at) else { return };
+        let key = to.key_in(&keyspace);
+        self.differences += u64::from(entry.is_none());
+        match entry.filter(|_| (self.accepts)(to.db, to.name)) {
+            Some(entry) => keyspace.put(&key, entry),
+            None => keyspace.uninstall(&key),
+        }
+        self.positions[usize::from(to.slot)].sequence = *sequence;
+    }
+
+    /// Locks a slot in its store. `None` if it is no longer being restored.
+    fn lock(&self, slot: u16, now: UnixMillis) -> Option<Keyspace<'r>> {
+        if !self.slots.contains(slot) {
+            return Some(self.sources.store.lock(slot, now));
+        }
+        let keyspace = self.host.store().lock(slot, now);
+        self.replication.is_none_or(|replication| replication.is_being_restored(slot)).then_some(keyspace)
     }
 }

@@ -19,7 +19,7 @@ use forebay_store::{KEPT, Key, Keyspace, SlotCursor, VisitedEntry};
 use super::{AppendOnlyLog, LoggedKey, Rotation};
 use crate::base::guards::Guard;
 use crate::replication::Replication;
-use crate::replication::effect::{Effect, LENGTH, Record, Writer};
+use crate::replication::effect::{Effect, LENGTH, Record, Rename, Writer};
 use crate::replication::replica_state::{Event, SlotRole};
 use crate::replication::slot_log::SlotLog;
 
@@ -156,6 +156,63 @@ impl AppendOnlyLog {
         self.append_with(true, |out| records.fold(None, |_, record| self.select(&record, large, out)))
     }
 
+    /// As [`Self::append_encoded`], for records that may lack huge values.
+    pub(in crate::replication) fn append_own<'r>(
+        &self,
+        keyspace: &mut Keyspace<'_>,
+        records: impl IntoIterator<Item = &'r [u8]>,
+        lack_values: bool,
+    ) -> bool {
+        if lack_values {
+            self.append_huge(keyspace, &[], &Record::read_own(records), true)
+        } else {
+            self.append_encoded(records, None)
+        }
+    }
+
+    /// Appends a command's renames and effects, with the values that the effects lack. If the buffer has no
+    /// room for these, or the log lacks the source of a rename, a snapshot saves the changes.
+    #[cold]
+    pub(in crate::replication) fn append_huge(
+        &self,
+        keyspace: &mut Keyspace<'_>,
+        renames: &[Rename<'_>],
+        records: &[Record<'_>],
+        is_own: bool,
+    ) -> bool {
+        let is_logged = |slot| records.iter().any(|record| record.slot() == slot);
+        let renames = || renames.iter().filter(|rename| is_logged(rename.to.slot));
+        let values: Vec<_> = records.iter().flat_map(|record| self.values_of(keyspace, record)).collect();
+        let bytes: usize = values.iter().map(|(_, _, bytes)| bytes).sum();
+        if renames().any(|rename| !is_logged(rename.from.slot)) || bytes > self.buffer.lock().room() {
+            self.note_gap();
+            return self.delays_replies();
+        }
+        self.append_with(is_own, |out| {
+            out.reserve(bytes);
+            renames().for_each(|rename| Record::Rename(*rename).write(out));
+            for (key, sequence, _) in &values {
+                Writer::put(out, key.slot(), *sequence, key.db(), key.bytes()).value(|out| {
+                    keyspace.encode(key, out);
+                    None
+                });
+            }
+            records.iter().fold(None, |_, record| self.select(record, None, out))
+        })
+    }
+
+    /// The keys whose values the record lacks and the log needs, each with its sequence number and its bytes.
+    fn values_of<'r>(&self, keyspace: &mut Keyspace<'_>, record: &Record<'r>) -> Vec<(Key<'r>, u64, usize)> {
+        let Record::Effect { slot, sequence, effect } = record else { return Vec::new() };
+        let value = |effect: &Effect<'r>| {
+            let Effect::Put { db, key, entry: [] } = *effect else { return None };
+            let key = Some(keyspace.key(db, *slot, key)).filter(|_| (self.kind_of)(db, key) != LoggedKey::Never)?;
+            let entry = keyspace.peek(&key).filter(|entry| entry.fill().is_none())?;
+            Some((key, *sequence, entry.memory_usage()))
+        };
+        effect.parts().iter().filter_map(value).collect()
+    }
+
     /// As [`Self::append_encoded`]. `is_own` is false for the changes of a replica.
     pub(in crate::replication) fn append_records(&self, records: &[&Record<'_>], is_own: bool) -> bool {
         self.append_with(is_own, |out| records.iter().fold(None, |_, record| self.select(record, None, out)))
@@ -194,12 +251,11 @@ impl AppendOnlyLog {
     /// Writes the changes of a record that belong in the log. Returns `large` if it must follow them.
     fn select(&self, record: &Record<'_>, large: Option<&Bytes>, out: &mut Vec<u8>) -> Option<Bytes> {
         let Record::Effect { slot, sequence, effect } = record else { return None };
-        let effects = if let Effect::Together { effects } = effect { effects } else { std::slice::from_ref(effect) };
         let mut rest = None;
-        for effect in effects {
+        for effect in effect.parts() {
             match *effect {
                 _ if effect.key().is_some_and(|(db, key)| (self.kind_of)(db, key) == LoggedKey::Never) => {}
-                Effect::Put { entry, .. } if forebay_store::is_loaded_entry(entry) => {}
+                Effect::Put { entry, .. } if entry.is_empty() || forebay_store::is_loaded_entry(entry) => {}
                 Effect::Put { db, key, entry } => {
                     rest = Writer::put(out, *slot, *sequence, db, key).value(|out| {
                         out.extend_from_slice(entry);

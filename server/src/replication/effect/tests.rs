@@ -37,6 +37,11 @@ fn record((kind, slot, [a, b, c, d], db, bytes): &Parts) -> Record<'_> {
             ],
         }),
         9 => Record::Joint {
+            renames: Vec::from_iter((a % 2 == 0).then_some(Rename {
+                from: SlotKey { slot, db, name: key },
+                to: SlotKey { slot: slot ^ 1, db: db ^ 1, name: entry },
+                sequence: *d,
+            })),
             effects: vec![
                 effect(Effect::Put { db, key, entry }),
                 Record::Effect { slot: slot ^ 1, sequence: *d, effect: Effect::Remove { db, key } },

@@ -1,9 +1,11 @@
 //! Moves a huge value in pieces, so that neither side needs memory for a second copy. The pieces are
-//! the encoded entry, cut between elements.
+//! the encoded entry, cut between elements. A string is one piece, whose memory the store keeps.
 
 use std::sync::Arc;
 
-use super::{Decoded, EntryReader, Kind, Malformed, add_field, encode_head, encode_value};
+use bytes::Bytes;
+
+use super::{Decoded, EntryReader, Kind, Malformed, add_field, encode_head, encode_value, uncopied};
 use crate::UnixMillis;
 use crate::collection::{CompactForm, Edit, NewCollection};
 use crate::entry::{Entry, Meta};
@@ -22,7 +24,7 @@ pub struct LentEntry {
     pub(crate) _counted: Arc<()>,
 }
 
-/// A collection that is being put together from the pieces of [`LentEntry::encode`].
+/// An entry that is being put together from the pieces of [`LentEntry::encode`].
 pub struct ArrivingEntry {
     meta: Meta,
     kind: Kind,
@@ -39,6 +41,14 @@ enum Content {
         stream: Box<Stream>,
         rest: Vec<u8>,
     },
+    /// The whole encoded entry.
+    String(Bytes),
+}
+
+/// An entry whose pieces are complete.
+pub(crate) enum Arrived {
+    Collection(Meta, NewCollection),
+    String(Bytes),
 }
 
 impl LentEntry {
@@ -55,6 +65,13 @@ impl LentEntry {
         self.entry.meta().deadline
     }
 
+    /// The two parts of the encoded entry, if its value is a string that needs no copy.
+    pub fn string_parts(&self) -> Option<(Vec<u8>, Bytes)> {
+        let (string, mut head) = (uncopied(&self.entry)?, Vec::new());
+        encode_head(&self.entry, &mut head);
+        Some((head, string))
+    }
+
     /// Appends the encoded entry. `goes_on` is called after each element, and may take the bytes so
     /// far as a piece.
     pub fn encode(&self, out: &mut Vec<u8>, mut goes_on: &mut dyn FnMut(&mut Vec<u8>) -> bool) {
@@ -67,8 +84,8 @@ impl ArrivingEntry {
     /// Reads the first piece.
     ///
     /// # Errors
-    /// If it is not the beginning of an encoded collection.
-    pub fn begin(store: &Store, piece: &[u8]) -> Result<ArrivingEntry, Malformed> {
+    /// If it is not the beginning of an encoded entry.
+    pub fn begin(store: &Store, piece: &Bytes) -> Result<ArrivingEntry, Malformed> {
         let Decoded { meta, kind, value, .. } = Decoded::of_head(piece)?;
         let mut reader = EntryReader { rest: value };
         let mut elements = |form| {
@@ -80,7 +97,8 @@ impl ArrivingEntry {
             Kind::Collection(ObjectType::Stream) => Content::Stream { stream: Box::default(), rest: Vec::new() },
             Kind::Collection(object_type) => elements(object_type.empty_form())?,
             Kind::HashWithDeadlines => elements(CompactForm::Hash)?,
-            Kind::Absent | Kind::Integer | Kind::Text | Kind::Changed => return Err(Malformed),
+            Kind::Text => return Ok(ArrivingEntry { meta, kind, content: Content::String(piece.clone()) }),
+            Kind::Absent | Kind::Integer | Kind::Changed => return Err(Malformed),
         };
         let mut arriving = ArrivingEntry { meta, kind, content };
         arriving.add(store, reader.rest).map(|()| arriving)
@@ -92,6 +110,8 @@ impl ArrivingEntry {
     /// If it does not continue the collection.
     pub fn add(&mut self, store: &Store, mut piece: &[u8]) -> Result<(), Malformed> {
         match &mut self.content {
+            Content::String(_) if piece.is_empty() => {}
+            Content::String(_) => return Err(Malformed),
             Content::Stream { stream, rest } => {
                 if rest.is_empty() {
                     stream.take_entries(&mut piece, store.settings().stream_blocks()).ok_or(Malformed)?;
@@ -113,13 +133,16 @@ impl ArrivingEntry {
         Ok(())
     }
 
-    pub(crate) fn finish(self) -> Result<(Meta, NewCollection), Malformed> {
+    pub(crate) fn finish(self) -> Result<Arrived, Malformed> {
         match self.content {
-            Content::Elements { collection, missing: 0 } if !collection.is_empty() => Ok((self.meta, collection)),
+            Content::String(encoded) => Ok(Arrived::String(encoded)),
+            Content::Elements { collection, missing: 0 } if !collection.is_empty() => {
+                Ok(Arrived::Collection(self.meta, collection))
+            }
             Content::Elements { .. } => Err(Malformed),
             Content::Stream { mut stream, rest } => {
                 stream.take_rest(&mut &rest[..]).ok_or(Malformed)?;
-                Ok((self.meta, NewCollection::of_stream(*stream)))
+                Ok(Arrived::Collection(self.meta, NewCollection::of_stream(*stream)))
             }
         }
     }

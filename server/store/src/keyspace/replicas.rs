@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Keyspace;
 use crate::UnixMillis;
-use crate::encoded::{self, ArrivingEntry, Decoded, LentEntry, Malformed};
+use crate::encoded::{self, Arrived, ArrivingEntry, Decoded, Encoded, LentEntry, Malformed};
 use crate::entry::{Entry, Meta, Value, ValueView};
 use crate::key::Key;
 
@@ -23,14 +23,13 @@ impl Keyspace<'_> {
         true
     }
 
-    /// As [`Self::encode`], but a large string is not copied. Its bytes are put into `value`, and
-    /// the caller must send them after `out`.
-    pub fn encode_parts(&mut self, key: &Key<'_>, out: &mut Vec<u8>, value: &mut Option<Bytes>) -> bool {
-        let Some(place) = self.lookup(key).place() else {
-            return false;
-        };
-        *value = encoded::encode_parts(self.shard(key).entry(key, place), out);
-        true
+    /// As [`Self::encode`], but copies neither a large string, nor any value of `limit` bytes or more.
+    #[inline]
+    pub fn encode_parts(&mut self, key: &Key<'_>, out: &mut Vec<u8>, limit: usize) -> Encoded {
+        match self.lookup(key).place() {
+            Some(place) => encoded::encode_below(self.shard(key).entry(key, place), out, limit),
+            None => Encoded::Missing,
+        }
     }
 
     /// Stores an encoded entry under the key and replaces the old one. Replicas apply their owner's
@@ -72,8 +71,12 @@ impl Keyspace<'_> {
     /// # Errors
     /// If pieces are missing. Then nothing has changed.
     pub fn install_arrived(&mut self, key: &Key<'_>, arrived: ArrivingEntry) -> Result<(), Malformed> {
-        let (meta, collection) = arrived.finish()?;
-        collection.with_value(|value| self.install_value(key, &meta, value));
+        match arrived.finish()? {
+            Arrived::Collection(meta, collection) => {
+                drop(collection.with_value(|value| self.install_value(key, &meta, value)))
+            }
+            Arrived::String(encoded) => self.install_shared(key, &encoded)?,
+        }
         Ok(())
     }
 

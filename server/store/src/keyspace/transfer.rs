@@ -20,6 +20,11 @@ impl OwnedEntry {
         self.entry.deadline()
     }
 
+    /// Allocated bytes of the entry and its value.
+    pub fn allocated(&self) -> usize {
+        self.entry.allocated()
+    }
+
     /// Frees a small entry at once, and returns a large one for later.
     pub fn into_garbage(self) -> Garbage {
         let mut garbage = Garbage::default();
