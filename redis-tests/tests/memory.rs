@@ -6,3 +6,6 @@ mod buffers;
 mod cluster_eviction;
 mod maxmemory;
 mod own_work;
+mod peaks;
+mod property;
+mod support;

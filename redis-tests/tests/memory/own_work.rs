@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
-use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::cluster::node::{PORTS, TIMEOUT};
+use forebay_redis_tests::cluster::nodes::Cluster;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::memory_cap::MemoryCap;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::forebay_command;
@@ -18,29 +17,14 @@ use forebay_redis_tests::sizes::{self, memory_scale};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// A value of each type above the size from which it moves in pieces.
-const HUGE: [&str; 7] = ["stream", "hash", "timed", "list", "set", "zset", "string"];
-
-const EVICTS_ANY_KEY: &str = "--maxmemory-policy allkeys-lrfu";
-
-fn options(nodes: usize, megabytes: usize, args: &str) -> ClusterOptions {
-    ClusterOptions { nodes, ..ClusterOptions::with(&format!("--maxmemory {}mb {args}", megabytes * memory_scale())) }
-}
-
-/// The docs advise a `maxmemory` of 80 % of a container's memory.
-fn cap(node: &NodeProcess) -> Option<MemoryCap> {
-    let cap = MemoryCap::impose(node.process_id()?, node.connect().figure("memory", "maxmemory") * 5 / 4);
-    if cap.is_none() {
-        println!("skipped: the system's memory limit, because this user cannot create a control group");
-    }
-    cap
-}
+use super::support::{EVICTS_ANY_KEY, assert_no_eviction, cap, options};
 
 fn add_sessions(client: &mut Connection, count: usize) {
     let value = "s".repeat(1000);
     client.run_all((0..count * memory_scale()).map(|at| format!("SET session:{at} {value}")));
 }
 
+/// Adds a value of each type above the size from which it moves in pieces.
 fn add_huge_values(client: &mut Connection, stream_megabytes: usize) {
     let value = "v".repeat(4000);
     client.run_all((0..stream_megabytes * 250 * memory_scale()).map(|_| format!("XADD stream * field {value}")));
@@ -55,13 +39,6 @@ fn add_huge_values(client: &mut Connection, stream_megabytes: usize) {
         "XREADGROUP GROUP workers one COUNT 2 STREAMS stream >",
     ];
     client.run_all(rest.map(str::to_owned));
-}
-
-#[track_caller]
-fn assert_no_eviction(cluster: &Cluster) {
-    for node in cluster.running() {
-        assert_eq!(node.connect().figure("stats", "evicted_keys"), 0, "{node}");
-    }
 }
 
 #[test]
@@ -257,28 +234,6 @@ fn an_export_fails_if_keys_are_evicted_meanwhile() {
         result
     });
     assert!(result.unwrap_err().contains("backup.rdb.incomplete") && !file.exists());
-}
-
-#[test]
-fn a_restart_with_huge_values_evicts_nothing() {
-    let mut cluster = Cluster::start(options(3, 256, "--min-acks 2"));
-    let mut caps = Vec::from_iter(cluster.nodes.iter().map(cap));
-    let mut client = cluster.nodes[0].connect();
-    add_sessions(&mut client, 20_000);
-    add_huge_values(&mut client, 110);
-    let node = cluster.owner_of("stream");
-    cluster.nodes[node].terminate();
-    assert!(cluster.nodes[node].await_end().success());
-    cluster.nodes[node].restart();
-    caps[node] = cap(&cluster.nodes[node]);
-    let mut client = Connection::open_within(cluster.nodes[node].address(), TIMEOUT).unwrap();
-    assert!(eventually(TIMEOUT, || {
-        client.command("XADD stream * written meanwhile");
-        cluster.is_settled()
-    }));
-    assert_no_eviction(&cluster);
-    assert_eq!(client.command("DBSIZE"), Reply::Integer((20_000 * memory_scale() + HUGE.len()) as i64));
-    cluster.await_equal_replicas(&[], TIMEOUT);
 }
 
 #[test]

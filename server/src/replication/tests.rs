@@ -8,6 +8,7 @@ mod expiring;
 mod incomplete;
 mod joint;
 mod read_leases;
+mod renames;
 mod repair;
 
 use std::sync::Arc;

@@ -344,7 +344,7 @@ static SETTINGS: &[Setting] = &[
         "maxmemory",
         "SIZE",
         "0",
-        "The most memory that the process allocates, such as 2gb; at this limit, entries are evicted. With 0, the limit is 80 % of the container or the machine, and only loaded rows are evicted",
+        "The memory of the node, such as 2gb; clients' keys get 90 % of it less 12 MB, and loaded rows get the rest that is free. With 0, the limit is 80 % of the container or the machine, and only loaded rows are evicted",
     )
     .of_nodes(NO_DATA),
     Setting::new(
@@ -352,7 +352,7 @@ static SETTINGS: &[Setting] = &[
         "maxmemory-policy",
         "NAME",
         "volatile-lrfu",
-        "The eviction policy: volatile-lrfu evicts loaded rows first, and then keys with a ttl; noeviction evicts only loaded rows; allkeys-lrfu and Redis' other policies work, too. Without --maxmemory, the default is reported as noeviction",
+        "The eviction policy: volatile-lrfu evicts loaded rows, and keys with a ttl; noeviction evicts only loaded rows; allkeys-lrfu and Redis' other policies work, too. Without --maxmemory, the default is reported as noeviction",
     )
     .of_nodes(NO_DATA),
     Setting::new(

@@ -191,17 +191,17 @@ const MUCH_RESIDENT: f64 = 1.4;
 /// MEMORY DOCTOR reports if the peak was more than this many times the present usage.
 const HIGH_PEAK: f64 = 1.5;
 
-/// MEMORY DOCTOR reports if more than this share of `maxmemory` is in use.
+/// MEMORY DOCTOR reports if clients' keys fill more than this part of their limit.
 const NEARLY_FULL: f64 = 0.95;
 
 fn doctor(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let figures = Figures::now(call);
-    let limit = call.node.settings.maxmemory.load(std::sync::atomic::Ordering::Relaxed);
-    call.reply.verbatim("txt", diagnose(&figures, limit).as_bytes());
+    let filled = ratio(call.node.key_bytes(), call.node.settings.key_limit.bytes());
+    call.reply.verbatim("txt", diagnose(&figures, filled).as_bytes());
     Ok(Flow::Continue)
 }
 
-fn diagnose(figures: &Figures, limit: u64) -> String {
+fn diagnose(figures: &Figures, filled: f64) -> String {
     if figures.used < TOO_LITTLE {
         return "Too little memory is in use for a diagnosis.\n".to_owned();
     }
@@ -210,10 +210,10 @@ fn diagnose(figures: &Figures, limit: u64) -> String {
         // Writing to a string cannot fail.
         let _written = writeln!(findings, "* {text}");
     };
-    if limit > 0 && ratio(figures.used, limit) > NEARLY_FULL {
+    if filled > NEARLY_FULL {
         find(format_args!(
-            "{:.0} % of maxmemory is in use. At the limit, the server evicts entries, or refuses writes.",
-            100.0 * ratio(figures.used, limit)
+            "Keys fill {:.0} % of their share of maxmemory. At the limit, the server evicts keys, or refuses writes.",
+            100.0 * filled
         ));
     }
     if ratio(figures.peak, figures.used) > HIGH_PEAK {
@@ -253,9 +253,9 @@ mod tests {
     #[test]
     fn the_diagnosis_lists_problems_or_says_that_there_are_none() {
         const MIB: u64 = 1 << 20;
-        assert!(diagnose(&figures(MIB, MIB, MIB), 0).starts_with("Too little"));
-        assert!(diagnose(&figures(10 * MIB, 10 * MIB, 11 * MIB), 0).starts_with("No problems"));
-        let report = diagnose(&figures(10 * MIB, 20 * MIB, 20 * MIB), 10 * MIB);
+        assert!(diagnose(&figures(MIB, MIB, MIB), 0.0).starts_with("Too little"));
+        assert!(diagnose(&figures(10 * MIB, 10 * MIB, 11 * MIB), 0.0).starts_with("No problems"));
+        let report = diagnose(&figures(10 * MIB, 20 * MIB, 20 * MIB), 1.0);
         assert_eq!(report.lines().count(), 3, "{report}");
     }
 }

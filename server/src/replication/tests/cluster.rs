@@ -107,6 +107,10 @@ fn run_command(store: &Store, keyspace: &mut Keyspace<'_>, db: u16, args: Args<'
                 keyspace.set_string(&key, &args[at + 1], Expiry::None);
             }
         }
+        b"rename" => {
+            let entry = keyspace.take(&key).expect("the source exists");
+            keyspace.put(&store.key(db, slot_of(&args[2]), &args[2]), entry);
+        }
         b"del" => args.iter().skip(1).for_each(|name| {
             keyspace.remove(&store.key(db, slot_of(name), name));
         }),
@@ -117,6 +121,7 @@ fn run_command(store: &Store, keyspace: &mut Keyspace<'_>, db: u16, args: Args<'
 impl Node {
     fn new(number: NodeNumber, incarnation: Incarnation, now: &Arc<AtomicI64>) -> Arc<Node> {
         let replication = Arc::new(Replication::default());
+        replication.has_huge_effects.store(true, Relaxed);
         Arc::new(Node {
             number,
             incarnation,
@@ -130,13 +135,22 @@ impl Node {
 
     /// Runs a command and sends its changes to the replicas, as the engine does.
     pub(super) fn execute(&self, db: u16, args: &[&[u8]]) -> Recorded {
-        let (args, mut changes) = (Args::from(args), RunChanges::default());
-        let first = self.store.key(db, slot_of(&args[1]), &args[1]);
-        let mut keyspace = self.store.lock_all(self.now());
-        keyspace.list_changes(None);
-        run_command(&self.store, &mut keyspace, db, args);
-        let has_one_key = !matches!(&args[0], b"mset" | b"del");
-        changes.end_command("test", keyspace.take_changed_keys(None), has_one_key.then_some((args, &first)));
+        self.execute_all(db, &[args])
+    }
+
+    /// As [`Self::execute`], for a transaction.
+    pub(super) fn execute_all(&self, db: u16, commands: &[&[&[u8]]]) -> Recorded {
+        let (mut keyspace, mut changes) = (self.store.lock_all(self.now()), RunChanges::default());
+        for args in commands.iter().map(|args| Args::from(*args)) {
+            let key = |at: usize| self.store.key(db, slot_of(&args[at]), args.get(at).expect("a key"));
+            keyspace.list_changes(None);
+            run_command(&self.store, &mut keyspace, db, args);
+            if &args[0] == b"rename" {
+                changes.note_rename(&key(2));
+            }
+            let has_one_key = !matches!(&args[0], b"mset" | b"del" | b"rename");
+            changes.end_command("test", keyspace.take_changed_keys(None), has_one_key.then_some((args, &key(1))));
+        }
         self.replication.record(&mut keyspace, &mut changes.list())
     }
 

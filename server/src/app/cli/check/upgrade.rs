@@ -8,6 +8,7 @@ use forebay_origin::Diagnostic;
 use crate::app::config::Config;
 use crate::app::start::data_files::RELEASE_FILE;
 use crate::base::memory;
+use crate::core::key_limit::share_of;
 
 /// The reason why this release cannot join the running cluster.
 pub(super) fn obstacle(state: &ClusterState) -> Option<Diagnostic> {
@@ -25,7 +26,7 @@ pub(super) fn refusals(config: &Config, state: Option<&ClusterState>) -> Option<
     let stored = || Some(Release::of(&fs::read_to_string(config.identity.data_dir.as_ref()?.join(RELEASE_FILE)).ok()?));
     state.map(ClusterState::level).or_else(stored).filter(|level| *level < Release::current())?;
     if config.maxmemory == 0 {
-        let megabytes = memory::limit_for(0) >> 20;
+        let megabytes = share_of(memory::limit_for(0)) >> 20;
         let problem = format!("after the upgrade, writes get OOM if clients' keys fill {megabytes} MB of this machine");
         return Some(Diagnostic::unplaced(
             "--maxmemory",
