@@ -78,7 +78,7 @@ func send(client redis.UniversalClient, key string, c call) (reply string, o out
 	value, err := client.Do(context.Background(), c.request(key, c)...).Result()
 	if err == nil || errors.Is(err, redis.Nil) {
 		reply = asText(value)
-		if c.command == bRPop {
+		if c.name == bRPop.name {
 			reply = strings.TrimPrefix(reply, key+" ")
 		}
 		return reply, replied, nil

@@ -46,9 +46,11 @@ type result struct {
 var dataTypes = []*dataType{
 	{"register", getValue, []*command{setValue, setGet, compareAndSet}},
 	{"counter", getValue, []*command{incrBy}},
-	// Pops outnumber pushes, so that BRPOP often has to wait.
-	{"queue", lRange, []*command{lPush, lPush, lPush, rPop, rPop, bRPop, bRPop}},
+	queue,
 }
+
+// Pops outnumber pushes, so that BRPOP often has to wait.
+var queue = &dataType{"queue", lRange, []*command{lPush, lPush, lPush, rPop, rPop, bRPop, bRPop}}
 
 const compareAndSetScript = `
 	if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return false end

@@ -7,6 +7,10 @@
 //! **No element is lost when the client stops waiting.** An attempt may have taken an element whose
 //! reply is still under way. So the node does not drop the attempt. It asks the owner to end it,
 //! and waits for its reply.
+//!
+//! **A request times out only if its keys are empty.** An attempt leaves an element to an earlier
+//! request, whose node may have failed. So at its deadline, a request makes one more attempt without
+//! a ticket, which ignores the order.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -101,7 +105,7 @@ impl Engine {
         client.blocked.store(true, Relaxed);
         let mut ended = Box::pin(stops_waiting(&client, deadline));
         let mut phase = Phase::First;
-        let taken = loop {
+        let mut taken = loop {
             let own = self.session_for_attempt(session, request.awaits);
             if let Err(refused) = screen::request(&self.node, session, command, args) {
                 break Err(refused);
@@ -111,6 +115,16 @@ impl Engine {
                 done => break done,
             }
         };
+        let has_timed_out = deadline.is_some_and(|deadline| Instant::now() >= deadline)
+            && client.unblocked().is_none()
+            && !matches!(client.ordered(), Order::Kill);
+        if has_timed_out && spec.waits.is_none() && matches!(taken, Ok(None)) {
+            let own = self.session_for_attempt(session, request.awaits);
+            taken = match screen::request(&self.node, session, command, args) {
+                Ok(()) => self.last_attempt((session, own), &request, reply).await,
+                Err(refused) => Err(refused),
+            };
+        }
         client.await_element(false);
         client.blocked.store(false, Relaxed);
         let has_element = matches!(taken, Ok(Some(_)));
@@ -166,6 +180,22 @@ impl Engine {
             Some(ended) if has_none => ended.result().map(|()| None),
             _ => result.map(Some),
         }
+    }
+
+    /// Takes an element of a list or a sorted set, even if an earlier request waits for it.
+    async fn last_attempt(
+        &self,
+        (session, mut own): (&mut Session, Session),
+        request: &BlockingRequest<'_>,
+        reply: &Reply,
+    ) -> Result<Option<Bytes>, CommandError> {
+        let args = request.attempt(None, Phase::Again);
+        let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+        let outcome = self.run_part(&mut own, Args::from(&args[..]), reply.protocol()).await;
+        self.absorb(session, own);
+        let content = content_of(outcome)?;
+        let is_nil = matches!(&content[..], b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
+        Ok((!is_nil).then_some(content))
     }
 
     /// Holds an attempt at the owner until there may be an element. Returns false if there is none
