@@ -68,17 +68,16 @@ fn maxmemory_can_be_lowered_under_writes_without_an_error() {
     let server = start("allkeys-lru", ForebayOptions::default());
     let mut client = server.connect();
     client.command("CONFIG SET maxmemory 0");
-    let empty = used(&mut client);
     (0..400).for_each(|batch| write(&mut client, batch, &[]));
-    let bytes_per_key = (used(&mut client) - empty) / (400 * BATCH as u64);
-    let lowered = empty + 16 * MIB;
+    let bytes_per_key = client.figure("memory", "used_memory_keys") / (400 * BATCH as u64);
+    let lowered = 16 * MIB;
     assert!(used(&mut client) > 3 * lowered, "the limit is not lowered by much");
 
     assert_eq!(client.command(&format!("CONFIG SET maxmemory {lowered}")), Reply::ok());
     (400..800).for_each(|batch| write(&mut client, batch, &[]));
     assert!(used(&mut client) <= lowered + SLACK, "{} bytes are allocated, the limit is {lowered}", used(&mut client));
     let Reply::Integer(keys) = client.command("DBSIZE") else { panic!("no number of keys") };
-    let expected = (lowered - empty) / bytes_per_key;
+    let expected = client.figure("memory", "maxmemory_keys") / bytes_per_key;
     println!("{keys} keys of {bytes_per_key} bytes remain, and {expected} fit");
     assert!(keys as u64 >= expected * 9 / 10, "{keys} keys remain, and {expected} fit");
 }

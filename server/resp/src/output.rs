@@ -242,6 +242,7 @@ mod tests {
         Advance(u8),
         Mark,
         Rewind,
+        Detach,
         Shrink,
         Clear,
     }
@@ -253,6 +254,7 @@ mod tests {
             4 => any::<u8>().prop_map(Step::Advance),
             2 => Just(Step::Mark),
             2 => Just(Step::Rewind),
+            2 => Just(Step::Detach),
             1 => Just(Step::Shrink),
             1 => Just(Step::Clear),
         ]
@@ -294,6 +296,7 @@ mod tests {
                     model.all.truncate(len.max(model.gone));
                 }
             }
+            Step::Detach => drop(model.mark.map(|(mark, _)| output.detach(mark))),
             Step::Shrink => output.shrink_to(0),
             Step::Clear => {
                 output.clear();

@@ -10,6 +10,7 @@ mod joint;
 mod read_leases;
 mod renames;
 mod repair;
+mod replay;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -87,7 +87,7 @@ impl AppendOnlyLog {
 }
 
 impl<'r> LogReplay<'r> {
-    fn apply_frame(&mut self, frame: &[u8]) -> Result<(), ReplayError> {
+    pub(in crate::replication) fn apply_frame(&mut self, frame: &[u8]) -> Result<(), ReplayError> {
         let (store, mut records) = (self.host.store(), whole_records(frame).peekable());
         while records.peek().is_some() {
             let next: ArrayVec<_, MAX_PREFETCHED> = records.by_ref().take(MAX_PREFETCHED).collect();

@@ -27,7 +27,7 @@ pub struct LogUses {
 }
 
 impl LogUses {
-    pub(super) fn add_frame(&mut self, store: &Store, frame: &[u8]) {
+    pub(in crate::replication) fn add_frame(&mut self, store: &Store, frame: &[u8]) {
         for bytes in whole_records(frame) {
             self.records += 1;
             // Most records put or remove an entry. The replay reports an invalid one.
