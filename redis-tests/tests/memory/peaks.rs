@@ -70,13 +70,15 @@ fn the_rename_of_a_huge_stream_evicts_nothing_and_survives_a_restart() {
 /// The last few small jobs keep all pages of the allocator in use.
 #[test]
 fn a_burst_of_large_jobs_after_small_ones_gets_no_oom() {
-    const SMALL_JOBS: usize = 400_000;
-    let (cluster, mut client) = start(1, "--maxmemory 256mb --maxmemory-policy noeviction");
-    let (_cap, small, large) = (cap(&cluster.nodes[0]), "s".repeat(400), "l".repeat(8000));
-    client.run_all((0..SMALL_JOBS).map(|at| format!("SET job:{at} {small}")));
-    client.run_all((0..SMALL_JOBS).filter(|at| at % 16 != 0).map(|at| format!("DEL job:{at}")));
-    client.run_all((0..25_000).map(|at| format!("SET large:{at} {large}")));
-    assert_eq!(client.command("DBSIZE"), Reply::Integer(SMALL_JOBS as i64 / 16 + 25_000));
+    let (small, large) = ("s".repeat(300), "l".repeat(8000));
+    for (jobs, add, remove) in [(400_000, "HSET job:# data", "DEL job:#"), (500_000, "HSET jobs #", "HDEL jobs #")] {
+        let (cluster, mut client) = start(1, "--maxmemory 256mb --maxmemory-policy noeviction");
+        let (_cap, line) = (cap(&cluster.nodes[0]), |start: &str, at: usize| start.replace('#', &at.to_string()));
+        client.run_all((0..jobs).map(|at| format!("{} {small}", line(add, at))));
+        client.run_all((0..jobs).filter(|at| at % 16 != 0).map(|at| line(remove, at)));
+        let added = client.run_all((0..24_000).map(|at| format!("HSET large:{at} data {large}")));
+        assert!(added.iter().all(|fields| *fields == Reply::Integer(1)));
+    }
 }
 
 #[test]

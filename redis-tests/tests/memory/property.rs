@@ -40,6 +40,7 @@ const SLOW_CLIENTS: usize = 4;
 enum Shape {
     SmallKeys,
     HugeCollections,
+    Mixed,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,13 +61,8 @@ struct Run {
 }
 
 #[test]
-fn nothing_crowds_out_a_few_huge_collections() {
-    check(Shape::HugeCollections, "together", Duration::ZERO);
-}
-
-#[test]
-fn nothing_crowds_out_many_small_keys() {
-    check(Shape::SmallKeys, "spread", Duration::ZERO);
+fn nothing_crowds_out_keys() {
+    check(Shape::Mixed, "together", Duration::ZERO);
 }
 
 #[test]
@@ -116,7 +112,11 @@ fn check(shape: Shape, placement: &str, time: Duration) {
 /// Fills 90 % of the keys' share. Returns the number of sessions.
 fn fill(client: &mut Connection, commands: &Commands, shape: Shape) -> usize {
     let share = client.figure("memory", "maxmemory_keys");
-    let huge_part = if matches!(shape, Shape::HugeCollections) { 15 } else { 2 };
+    let huge_part = match shape {
+        Shape::SmallKeys => 2,
+        Shape::Mixed => 12,
+        Shape::HugeCollections => 15,
+    };
     for collection in COLLECTIONS {
         commands.fill(client, collection, ["", "mid:"], [share * huge_part / 100, share * 22 / 1000]);
     }

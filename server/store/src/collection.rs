@@ -161,15 +161,15 @@ impl LargeCollection {
         matches!(self, LargeCollection::List(chunks) if chunks.prefetch_ends(depth))
     }
 
-    /// Moves each memory block that the store's compaction has chosen ([`crate::compaction`]),
-    /// except the one of this value.
-    pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) {
+    /// Moves each memory block of one part that the store's compaction has chosen ([`crate::compaction`]). A
+    /// part is a bucket or a block. Returns the position of the next one, or 0 at the end.
+    pub(crate) fn compact(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {
         match self {
-            LargeCollection::Hash(hash) => hash.compact(visit),
-            LargeCollection::Set(table) => table.compact(visit),
-            LargeCollection::List(chunks) => chunks.compact(visit),
-            LargeCollection::SortedSet(members) => members.compact(visit),
-            LargeCollection::Stream(stream) => stream.log.compact(visit),
+            LargeCollection::Hash(hash) => hash.compact(cursor, visit),
+            LargeCollection::Set(table) => table.compact(cursor, visit),
+            LargeCollection::List(chunks) => chunks.compact(cursor, visit),
+            LargeCollection::SortedSet(members) => members.compact(cursor, visit),
+            LargeCollection::Stream(stream) => stream.log.compact(cursor, visit),
         }
     }
 }

@@ -7,7 +7,8 @@
 //! A compaction walks twice through all databases that clients can select. (It leaves out
 //! [`INTERNAL_DB`](crate::database::INTERNAL_DB).) The first walk surveys how much of each page is
 //! in use. The second walk moves the blocks of the sparsest pages into the free blocks of
-//! fuller pages ([`plugs`]). Each step visits a few entries under one shard's lock.
+//! fuller pages ([`plugs`]). Each step visits a few entries under one shard's lock, or
+//! a part of a large collection.
 //!
 //! Memory outside the store, such as clients' buffers, counts as unused and is not moved. A page
 //! with such a block cannot be freed, even if all its other blocks were moved.
@@ -18,6 +19,7 @@ mod plugs;
 use crate::allocation::allocated_size;
 use crate::database::Database;
 use crate::entry::Entry;
+use crate::key::HashSeed;
 use crate::shard::Shard;
 use crate::store::Store;
 use density::Density;
@@ -29,6 +31,9 @@ const VISITS_PER_LOCK: usize = 64;
 /// Moving this many bytes takes about as long as visiting an entry.
 const BYTES_PER_VISIT: usize = 512;
 
+/// The most buckets or blocks of a collection that are visited in a row.
+const PARTS_IN_A_ROW: usize = 64;
+
 /// A compaction in progress.
 #[derive(Debug)]
 pub struct Compaction {
@@ -38,6 +43,15 @@ pub struct Compaction {
     density: Density,
     plugs: Plugs,
     at: Position,
+    unfinished: Vec<Unfinished>,
+}
+
+/// A collection in the bucket that the walk has visited last, and the position of its next part.
+#[derive(Debug)]
+struct Unfinished {
+    slot: usize,
+    key: Box<[u8]>,
+    cursor: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +91,7 @@ impl Compaction {
             density: Density::default(),
             plugs: Plugs::default(),
             at: Position::default(),
+            unfinished: Vec::new(),
         }
     }
 
@@ -106,8 +121,9 @@ impl Compaction {
 impl Store {
     /// Continues a compaction for about `budget` entries.
     pub fn compact_step(&self, compaction: &mut Compaction, budget: usize) -> CompactionStep {
-        let (density, plugs) = (&mut compaction.density, &mut compaction.plugs);
-        let mut visit = Visit { looked_at: 0, effort: 0, moved: 0, phase: compaction.phase, density, plugs };
+        let (density, plugs, unfinished) = (&mut compaction.density, &mut compaction.plugs, &mut compaction.unfinished);
+        let mut visit =
+            Visit { looked_at: 0, effort: 0, moved: 0, phase: compaction.phase, density, plugs, unfinished };
         while visit.effort < budget && compaction.phase != Phase::Ended {
             let at = &mut compaction.at;
             match self.cells().get(at.shard) {
@@ -132,15 +148,29 @@ impl Store {
 /// memory blocks.
 pub(crate) struct Visit<'v> {
     looked_at: usize,
-    /// The visited entries, the new plugs, and the moved bytes in units of [`BYTES_PER_VISIT`].
+    /// The visited entries and parts, the new plugs, and the moved bytes in units of [`BYTES_PER_VISIT`].
     effort: usize,
     moved: usize,
     phase: Phase,
     density: &'v mut Density,
     plugs: &'v mut Plugs,
+    unfinished: &'v mut Vec<Unfinished>,
 }
 
 impl Visit<'_> {
+    /// Visits a few parts of a collection from `cursor` on. As `visit_part` does, it returns the position of
+    /// the next part, or 0 at the end.
+    pub(crate) fn parts(&mut self, mut cursor: u64, mut visit_part: impl FnMut(u64, &mut Self) -> u64) -> u64 {
+        for _ in 0..PARTS_IN_A_ROW {
+            self.effort += 1;
+            cursor = visit_part(cursor, self);
+            if cursor == 0 {
+                break;
+            }
+        }
+        cursor
+    }
+
     /// Must be called for every memory block that can be moved. Returns true if the caller must
     /// move the block now.
     pub(crate) fn must_move(&mut self, block: *const u8, bytes: usize) -> bool {
@@ -164,8 +194,9 @@ impl Shard {
     /// Continues the walk in this shard until `visit` has counted `limit` entries. Returns true if
     /// the shard may have more entries.
     fn compact(&mut self, at: &mut Position, limit: usize, visit: &mut Visit<'_>) -> bool {
+        let seed = self.seed();
         while at.db < self.database_count() {
-            if self.database_mut(at.db).is_some_and(|database| database.compact(at, limit, visit)) {
+            if self.database_mut(at.db).is_some_and(|database| database.compact(at, limit, seed, visit)) {
                 return true;
             }
             *at = Position { shard: at.shard, db: at.db + 1, ..Position::default() };
@@ -175,10 +206,17 @@ impl Shard {
 }
 
 impl Database {
-    fn compact(&mut self, at: &mut Position, limit: usize, visit: &mut Visit<'_>) -> bool {
-        while at.slot < self.slots() {
+    fn compact(&mut self, at: &mut Position, limit: usize, seed: HashSeed, visit: &mut Visit<'_>) -> bool {
+        while at.slot < self.slots() || !visit.unfinished.is_empty() {
             if visit.effort >= limit {
                 return true;
+            }
+            if let Some(Unfinished { slot, key, cursor }) = visit.unfinished.pop() {
+                let entry = self.table_mut(slot).get_mut(seed.hash(&key), |entry| entry.key() == &*key);
+                if let Some(cursor @ 1..) = entry.map(|entry| entry.compact_parts(cursor, visit)) {
+                    visit.unfinished.push(Unfinished { slot, key, cursor });
+                }
+                continue;
             }
             let table = self.table(at.slot);
             if at.cursor == 0 {
@@ -192,7 +230,9 @@ impl Database {
             at.cursor = self.table_mut(at.slot).compact(at.cursor, visit, |entry: &mut Entry, visit| {
                 visit.looked_at += 1;
                 visit.effort += 1;
-                entry.compact(visit);
+                if let cursor @ 1.. = entry.compact(visit) {
+                    visit.unfinished.push(Unfinished { slot: at.slot, key: entry.key().into(), cursor });
+                }
             });
             if at.cursor == 0 {
                 at.slot += 1;

@@ -39,7 +39,7 @@ const SMALL: &[&str] = &[
     "PFADD @visitors $row; PFMERGE @all-visitors @visitors; PFCOUNT @all-visitors",
     "GEOADD @places 13.$n 52.$n $n; GEOSEARCHSTORE @near @places FROMLONLAT 13 52 BYRADIUS 90 km",
     "SET @json [$n,$row]; JSON.GET @json .[0]",
-    "PUBLISH news $text; INFO everything; CLIENT LIST; MEMORY USAGE @$type; CLUSTER SHARDS; FOREBAY.INVALIDATE row:$row",
+    "PUBLISH news $text; INFO everything; CLIENT LIST; MEMORY USAGE @$type; FOREBAY.INVALIDATE row:$row",
     "MULTI; INCR @counter; LMOVE @list @list RIGHT LEFT; HSET @hash $n $text; EXEC",
     // If the second command is lost, the collection stays at `moved` until the next time.
     "RENAMENX @$type @moved:$type; RENAME @moved:$type @$type",

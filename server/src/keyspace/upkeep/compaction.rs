@@ -121,8 +121,16 @@ pub async fn compact(upkeep: &Upkeep) -> ! {
 /// Continues the present compaction for about `time`. Without one, begins one that frees `goal`
 /// bytes, unless that is 0. Returns true if there is more to do.
 pub fn help(upkeep: &Upkeep, goal: u64, time: Duration) -> bool {
+    upkeep.compactions.present.try_lock().is_none_or(|mut present| advance(upkeep, &mut present, goal, time))
+}
+
+/// As [`help`], but waits for the turn of another thread, so that the caller cannot outrun the compaction.
+pub fn hurry(upkeep: &Upkeep, goal: u64, time: Duration) {
+    advance(upkeep, &mut upkeep.compactions.present.lock(), goal, time);
+}
+
+fn advance(upkeep: &Upkeep, present: &mut Option<(Compaction, u64)>, goal: u64, time: Duration) -> bool {
     let state = &upkeep.compactions;
-    let Some(mut present) = state.present.try_lock() else { return true };
     let is_due = || upkeep.core.clock.unix_millis() >= state.rests_until.load(Relaxed) || goal >= memory::used() / MUCH;
     if present.is_none() && goal > 0 && is_due() {
         let holes = Resident::now(upkeep.core.telemetry.program_size).holes;

@@ -9,7 +9,6 @@
 //! proportion to their bytes.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use super::{Upkeep, compaction};
 use crate::base::memory;
@@ -43,6 +42,10 @@ const CHECKED_EVERY: u64 = 128 << 10;
 /// this many turns. That slows the writers down, but a container's memory limit may be near.
 const FAR_ABOVE: u64 = 32;
 const URGENT_TURNS: u32 = 6;
+
+/// As [`URGENT_TURNS`], for a write that has added a megabyte of keys and evicted none. At this pace, a
+/// compaction ends before the keys have filled the advised container.
+const TURNS_FOR_GROWTH: u32 = 32;
 
 /// The most bytes that a request returns to the system, which takes about half a millisecond.
 const RETURNED_BY_REQUEST: u64 = 2 << 20;
@@ -103,16 +106,16 @@ impl Check {
 pub(super) fn after_eviction(upkeep: &Upkeep, bytes: u64) {
     let evicted = &upkeep.compactions.evicted_since_check;
     if evicted.fetch_add(bytes, Relaxed) + bytes >= CHECKED_EVERY {
-        help(upkeep, evicted.swap(0, Relaxed));
+        help(upkeep, evicted.swap(0, Relaxed), URGENT_TURNS);
     }
 }
 
 /// Lets a write help if too much memory is resident. Call it whenever the keys have grown by a step.
 pub(super) fn after_growth(upkeep: &Upkeep) {
-    help(upkeep, CHECKED_EVERY);
+    help(upkeep, CHECKED_EVERY, TURNS_FOR_GROWTH);
 }
 
-fn help(upkeep: &Upkeep, evicted: u64) {
+fn help(upkeep: &Upkeep, evicted: u64, urgent_turns: u32) {
     // Counting the empty pages takes longer the more memory there is.
     let limit = upkeep.core.settings.maxmemory.load(Relaxed);
     if limit == 0 || memory::resident() <= Room::lowest_mark(limit) {
@@ -127,7 +130,12 @@ fn help(upkeep: &Upkeep, evicted: u64) {
     let returned = memory::give_back(excess.min(RETURNED_BY_REQUEST));
     if returned < excess.min(RETURNED_BY_REQUEST) {
         let goal = compaction::goal(upkeep, &resident, Some(room.slack / 2));
-        compaction::help(upkeep, goal, room.time_to_help(&resident, evicted));
+        if room.is_urgent(&resident) {
+            compaction::hurry(upkeep, goal, TIME_SLICE * urgent_turns);
+        } else {
+            // Closing the holes of evicted bytes moves several times as many, and visits all entries.
+            compaction::help(upkeep, goal, TIME_SLICE * (evicted / CHECKED_EVERY).clamp(1, 2) as u32);
+        }
     }
 }
 
@@ -160,13 +168,8 @@ impl Room {
         resident.total.saturating_sub(self.ceiling - self.slack / 4)
     }
 
-    /// Closing the holes of evicted bytes moves several times as many, and visits all entries.
-    fn time_to_help(&self, resident: &Resident, evicted: u64) -> Duration {
-        if resident.total > self.ceiling.saturating_add(self.limit / FAR_ABOVE) {
-            TIME_SLICE * URGENT_TURNS
-        } else {
-            TIME_SLICE * (evicted / CHECKED_EVERY).clamp(1, 2) as u32
-        }
+    fn is_urgent(&self, resident: &Resident) -> bool {
+        resident.total > self.ceiling.saturating_add(self.limit / FAR_ABOVE)
     }
 
     /// Up to this many resident bytes, [`Self::excess`] is 0 for a program of any size.
@@ -219,9 +222,7 @@ mod tests {
     #[test]
     fn requests_compact_longer_when_resident_memory_is_far_above_its_ceiling() {
         let room = Room::new(256 * MIB, PROGRAM);
-        let time = |above, evicted| room.time_to_help(&resident(room.ceiling + above, 0), evicted);
-        assert_eq!([time(MIB, CHECKED_EVERY), time(8 * MIB, 64 * MIB)], [TIME_SLICE, 2 * TIME_SLICE]);
-        assert_eq!(time(9 * MIB, CHECKED_EVERY), Duration::from_millis(3));
+        assert_eq!([8, 9].map(|above| room.is_urgent(&resident(room.ceiling + above * MIB, 0))), [false, true]);
     }
 
     #[test]

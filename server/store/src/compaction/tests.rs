@@ -119,6 +119,34 @@ fn compaction_does_not_change_values() {
 }
 
 #[test]
+#[cfg_attr(miri, ignore = "too slow")]
+fn large_collections_are_compacted_in_short_steps() {
+    const ELEMENTS: usize = 40_000;
+    let (store, member) = (Store::new(StoreConfig::default()), |at: usize| format!("{at:0100}").into_bytes());
+    let (hash, sorted_set) = (store.key(0, 1, b"hash"), store.key(0, 1, b"sorted set"));
+    let mut keyspace = store.lock(1, NOW);
+    for at in 0..ELEMENTS {
+        keyspace.update_hash(&hash, true, |hash| hash.insert(&member(at), b"")).unwrap();
+        keyspace.update_sorted_set(&sorted_set, true, |set| set.insert(&member(at), at as f64)).unwrap();
+    }
+    for at in (0..ELEMENTS).filter(|at| at % 8 != 0) {
+        keyspace.update_hash(&hash, false, |hash| hash.remove(&member(at))).unwrap();
+        keyspace.update_sorted_set(&sorted_set, false, |set| set.remove(&member(at))).unwrap();
+    }
+    drop(keyspace);
+    let (mut compaction, mut moves) = (Compaction::new(usize::MAX), Vec::new());
+    while let CompactionStep { moved, more: true, .. } = store.compact_step(&mut compaction, 10) {
+        moves.push(moved);
+    }
+    assert!(moves.iter().sum::<usize>() > ELEMENTS / 8 && moves.iter().all(|moved| *moved < 2000), "{moves:?}");
+    let mut keyspace = store.lock(1, NOW);
+    for (rank, at) in (0..ELEMENTS).step_by(8).enumerate() {
+        assert!(keyspace.read_hash(&hash).unwrap().unwrap().get(&member(at)).is_some());
+        assert_eq!(keyspace.read_sorted_set(&sorted_set).unwrap().unwrap().rank(&member(at)), Some(rank));
+    }
+}
+
+#[test]
 fn without_a_goal_nothing_is_moved() {
     let store = filled_store();
     let (_, moved) = run(&store, Compaction::new(0), 1_000);

@@ -9,10 +9,10 @@ use crate::string::BigString;
 
 impl Entry {
     /// Reports the entry's memory blocks to the compaction, and moves each block that it has
-    /// chosen.
-    pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) {
+    /// chosen. Returns the position for [`Self::compact_parts`], or 0 if no part is left.
+    pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) -> u64 {
         if self.is_shared() {
-            return;
+            return 0;
         }
         match self.value_mut() {
             ValueMut::Plain | ValueMut::Compact(_) => {}
@@ -20,14 +20,22 @@ impl Entry {
                 string.compact(visit);
                 self.compact_object(size_of::<BigString>(), visit);
             }
-            ValueMut::Large(collection) => {
-                collection.compact(visit);
-                self.compact_object(size_of::<LargeObject>(), visit);
-            }
+            ValueMut::Large(_) => self.compact_object(size_of::<LargeObject>(), visit),
         }
         if visit.must_move(self.start.as_ptr(), self.shape().allocated()) {
             self.move_allocation();
         }
+        self.compact_parts(0, visit)
+    }
+
+    /// Continues with a few parts of a large collection. Returns the position of the next one, or 0.
+    pub(crate) fn compact_parts(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {
+        if !self.is_shared()
+            && let ValueMut::Large(collection) = self.value_mut()
+        {
+            return visit.parts(cursor, |cursor, visit| collection.compact(cursor, visit));
+        }
+        0
     }
 
     /// Moves the entry's own block.

@@ -100,8 +100,8 @@ impl FieldDeadlines {
         self.ranked.allocated()
     }
 
-    pub(super) fn compact(&mut self, visit: &mut Visit<'_>) {
-        self.ranked.compact(visit);
+    pub(super) fn compact(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {
+        self.ranked.compact(cursor, visit)
     }
 }
 

@@ -95,31 +95,15 @@ impl FieldTable {
     pub(crate) fn allocated(&self) -> usize {
         self.bytes + self.len() * INDEX_BYTES
     }
-}
 
-/// Compaction does not move the memory of a table with more fields than this, because visiting all
-/// of them under a lock takes too long.
-const MOST_COMPACTED: usize = 512;
-
-impl FieldTable {
-    /// Moves each memory block of the table that the store's compaction has chosen
-    /// ([`crate::compaction`]).
-    pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) {
-        if self.len() > MOST_COMPACTED {
-            return;
-        }
-        let mut cursor = 0;
-        loop {
-            cursor = self.table.compact(cursor, visit, |record, visit| {
-                if visit.must_move(record.start.as_ptr(), record.allocated()) {
-                    let moved = FieldRecord::new(record.field(), record.value(), &mut self.bytes);
-                    std::mem::replace(record, moved).free(&mut self.bytes);
-                }
-            });
-            if cursor == 0 {
-                return;
+    /// As [`crate::collection::LargeCollection::compact`].
+    pub(crate) fn compact(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {
+        self.table.compact(cursor, visit, |record, visit| {
+            if visit.must_move(record.start.as_ptr(), record.allocated()) {
+                let moved = FieldRecord::new(record.field(), record.value(), &mut self.bytes);
+                std::mem::replace(record, moved).free(&mut self.bytes);
             }
-        }
+        })
     }
 }
 

@@ -169,13 +169,19 @@ impl LargeHash {
         self.fields.allocated() + self.deadlines.as_deref().map_or(0, of_deadlines)
     }
 
-    /// As [`FieldTable::compact`].
-    pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) {
-        self.fields.compact(visit);
-        let Some(mut deadlines) = self.deadlines.take() else { return };
-        deadlines.compact(visit);
-        let must_move = visit.must_move(std::ptr::from_ref(&*deadlines).cast(), DEADLINES_BLOCK);
+    /// As [`crate::collection::LargeCollection::compact`].
+    pub(crate) fn compact(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {
+        /// Marks the positions in the deadlines, which follow the fields.
+        const IN_DEADLINES: u64 = 1 << 63;
+        if cursor < IN_DEADLINES {
+            let next = self.fields.compact(cursor, visit);
+            return if next == 0 && self.is_timed() { IN_DEADLINES } else { next };
+        }
+        let Some(mut deadlines) = self.deadlines.take() else { return 0 };
+        let next = deadlines.compact(cursor - IN_DEADLINES, visit);
+        let must_move = next == 0 && visit.must_move(std::ptr::from_ref(&*deadlines).cast(), DEADLINES_BLOCK);
         self.deadlines = Some(if must_move { Box::new(*deadlines) } else { deadlines });
+        if next == 0 { 0 } else { IN_DEADLINES + next }
     }
 
     #[inline]

@@ -12,10 +12,6 @@ use crate::compaction::Visit;
 use crate::packed::{Packed, packed_len};
 use crate::prefetch::fetch_line;
 
-/// Compaction does not move the memory of a list with more chunks than this, because visiting all
-/// of them under a lock takes too long.
-const MOST_COMPACTED: usize = 512;
-
 pub(crate) struct Chunks {
     /// No chunk is empty.
     chunks: VecDeque<Chunk>,
@@ -149,11 +145,11 @@ impl Chunks {
         self.bytes + self.chunks.capacity() * size_of::<Chunk>()
     }
 
-    /// Moves each memory block that the store's compaction has chosen ([`crate::compaction`]).
-    pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) {
-        if self.chunks.len() <= MOST_COMPACTED {
-            self.chunks.iter_mut().for_each(|chunk| chunk.compact(visit));
-        }
+    /// As [`crate::collection::LargeCollection::compact`].
+    pub(crate) fn compact(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {
+        let Some(chunk) = self.chunks.get_mut(cursor as usize) else { return 0 };
+        chunk.compact(visit);
+        cursor + 1
     }
 
     /// The number of the chunk that has element `at`, and the element's number in this chunk. For

@@ -15,9 +15,8 @@ use crate::same_bytes::same_bytes;
 use crate::table::{INDEX_BYTES, Table};
 use crate::varint::{decode_varint, encode_varint};
 
-/// Compaction does not move the memory of a set with more members than this, because visiting all
-/// of them under a lock takes too long.
-const MOST_COMPACTED: usize = 512;
+/// Compaction copies a set with at most this many members as a whole, which also moves its ranking.
+const MOST_COPIED: usize = 512;
 
 /// The usual bytes of the ranking for each member: a pointer, in a leaf that is two thirds full.
 const RANKING_BYTES: usize = 12;
@@ -130,12 +129,23 @@ impl RankedMembers {
         self.bytes + self.len() * (INDEX_BYTES + RANKING_BYTES)
     }
 
-    /// Moves the set to new memory, if the store's compaction has chosen one of its blocks
-    /// ([`crate::compaction`]).
-    pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) {
-        if self.len() > MOST_COMPACTED {
-            return;
+    /// As [`crate::collection::LargeCollection::compact`].
+    pub(crate) fn compact(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {
+        if cursor == 0 && self.len() <= MOST_COPIED {
+            self.compact_whole(visit);
+            return 0;
         }
+        self.table.compact(cursor, visit, |record, visit| {
+            if visit.must_move(record.0.start.as_ptr(), record.0.layout().size()) {
+                let (rank, moved) = (record.0.rank_in(&self.ranking), Record::new(record.0.member(), record.0.score()));
+                self.ranking.remove(rank);
+                self.ranking.insert(rank, moved.0);
+                *record = moved;
+            }
+        })
+    }
+
+    fn compact_whole(&mut self, visit: &mut Visit<'_>) {
         let (mut must_move, mut cursor) = (false, 0);
         loop {
             cursor = self.table.compact(cursor, visit, |record, visit| {
@@ -156,8 +166,7 @@ impl RankedMembers {
     }
 
     fn rank_of(&self, record: RecordRef) -> usize {
-        let (member, score) = (record.member(), record.score());
-        self.ranking.partition_point(|other| precedes((other.member(), other.score()), (member, score)))
+        record.rank_in(&self.ranking)
     }
 
     fn rank_record(&mut self, record: RecordRef) {
@@ -222,6 +231,12 @@ impl Record {
 }
 
 impl RecordRef {
+    #[inline]
+    fn rank_in(self, ranking: &Ranking<RecordRef>) -> usize {
+        let (member, score) = (self.member(), self.score());
+        ranking.partition_point(|other| precedes((other.member(), other.score()), (member, score)))
+    }
+
     #[inline]
     fn score(&self) -> f64 {
         // SAFETY: a record begins with its score. Byte arrays need no alignment.

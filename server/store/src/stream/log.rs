@@ -7,9 +7,6 @@ use super::StreamId;
 use super::block::{Block, BlockLimits, StreamEntry};
 use crate::compaction::Visit;
 
-/// Compaction skips longer streams, because it holds the shard's lock for a whole value.
-const MOST_COMPACTED: usize = 1024;
-
 /// A new block reserves the size of the one before it, up to this many bytes.
 const MOST_RESERVED: usize = 4096;
 
@@ -199,12 +196,11 @@ impl EntryLog {
         self.bytes + self.blocks.capacity() * size_of::<Block>()
     }
 
-    pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) {
-        if self.blocks.len() <= MOST_COMPACTED {
-            for block in &mut self.blocks {
-                block.compact(visit);
-            }
-        }
+    /// As [`crate::collection::LargeCollection::compact`].
+    pub(crate) fn compact(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {
+        let Some(block) = self.blocks.get_mut(cursor as usize) else { return 0 };
+        block.compact(visit);
+        cursor + 1
     }
 
     /// The index of the first block that can have this id or a higher one.
