@@ -41,7 +41,7 @@
 //!
 //! Under a lease, a replica answers reads in its owner's place ([`read_leases`]).
 //!
-//! Locks are taken in this order: shard, [`slot_log::SlotLog`], outbox or another part of a
+//! Locks are taken in this order: shard, [`slot_state::SlotState`], outbox or another part of a
 //! [`Peer`] or of the [`backlog`]. A thread that locks several slot logs locks them in ascending
 //! order of their slots.
 
@@ -68,8 +68,8 @@ mod replica;
 mod replica_state;
 mod restore;
 mod resync;
-mod slot_log;
-mod slot_logs;
+mod slot_state;
+mod slot_states;
 mod stream;
 
 use std::collections::HashMap;
@@ -91,7 +91,7 @@ use crate::base::guards::Guards;
 use peer::Peer;
 use read_leases::{GrantedLeases, LeaseTime, ReadableSlots, ReplicaReads};
 use replica_state::Content;
-use slot_logs::{SlotLock, SlotLogs};
+use slot_states::{SlotLock, SlotStates};
 
 pub use ack::Recorded;
 pub use effect::MemoryPressure;
@@ -102,7 +102,7 @@ pub use stream::Opener;
 /// a cluster has one.
 #[derive(Default)]
 pub struct Replication {
-    slots: SlotLogs,
+    slots: SlotStates,
     peers: RwLock<HashMap<NodeNumber, Arc<Peer>>>,
     /// Increases when a peer is added or removed.
     peers_changed: watch::Sender<u64>,
@@ -293,44 +293,44 @@ impl Replication {
 
     /// This node's role for the slot, and the position of the slot's data here.
     pub fn status(&self, slot: u16) -> (SlotRole, Position) {
-        let log = self.log(slot).lock();
-        (log.role(), log.position)
+        let local = self.slot_state(slot).lock();
+        (local.role(), local.position)
     }
 
     /// For a slot that this node has taken over: the epoch at which the former owner had taken it
     /// over. `None` if this node did not have all of the former owner's data, or has changed the
     /// slot since.
     pub fn inherited_from(&self, slot: u16) -> Option<u64> {
-        self.log(slot).lock().inherited()
+        self.slot_state(slot).lock().inherited()
     }
 
     /// True if this node's data of the slot was complete at some time since the node was assigned
     /// the slot. It stays true during a later full sync.
     pub fn has_complete_data(&self, slot: u16) -> bool {
-        self.log(slot).lock().state().has_position()
+        self.slot_state(slot).lock().state().has_position()
     }
 
     /// True if this node's replica of the slot may lack entries that the owner has, until a full sync has ended.
     pub fn lacks_entries(&self, slot: u16) -> bool {
-        self.log(slot).lock().state().lacks_entries()
+        self.slot_state(slot).lock().state().lacks_entries()
     }
 
     /// True if this node's data of the slot may have only a part of a command's changes, because a
     /// full sync has replaced some entries, or an effect has failed.
     pub fn is_between_positions(&self, slot: u16) -> bool {
-        matches!(self.log(slot).lock().state().content(), Content::Mixed | Content::Diverged(_))
+        matches!(self.slot_state(slot).lock().state().content(), Content::Mixed | Content::Diverged(_))
     }
 
     /// Prefetches the logs that changes of these keys are recorded in.
     #[inline]
     pub fn prefetch_logs<'k>(&self, keys: impl IntoIterator<Item = &'k Key<'k>>) {
         for key in keys {
-            self.log(key.slot()).prefetch();
+            self.slot_state(key.slot()).prefetch();
         }
     }
 
     #[inline]
-    fn log(&self, slot: u16) -> SlotLock<'_> {
+    fn slot_state(&self, slot: u16) -> SlotLock<'_> {
         self.slots.get(slot)
     }
 

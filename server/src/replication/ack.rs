@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::Replication;
 use super::outbox::Delivery;
 use super::peer::Peer;
-use super::slot_log::{Replica, SlotLog};
+use super::slot_state::{Replica, SlotState};
 
 /// Records of changes that a client has made or seen. The changes survive the loss of their owner
 /// as soon as replicas have processed these records. Empty if the slots have no replicas.
@@ -43,7 +43,7 @@ pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct Mark {
     slot: u16,
     /// Identifies the period of this node's ownership in which the slot was written
-    /// ([`SlotLog::tenure`](super::slot_log::SlotLog::tenure)). If the slot has had another owner
+    /// ([`SlotState::tenure`](super::slot_state::SlotState::tenure)). If the slot has had another owner
     /// since, the replicas' present data may lack the write.
     tenure: u16,
     /// [`NO_PEER`] if no replica was sent the record, and none could be promoted.
@@ -117,13 +117,13 @@ impl SentRecords<'_> {
     /// The number of a slot's replicas for which `has` is true with the last record sent to them. `None` if
     /// this node does not own the slot.
     fn replicas_of(&self, slot: u16, has: &dyn Fn(&Replica, u64) -> bool) -> Option<usize> {
-        let log = self.replication.log(slot).lock();
+        let local = self.replication.slot_state(slot).lock();
         let holds = |replica: &&Replica| {
             let known = self.peers.iter().find(|(peer, _)| Arc::ptr_eq(peer, &replica.peer));
             // A peer that was added later got everything in its full sync.
             replica.in_sync && has(replica, known.map_or(0, |(_, through)| *through))
         };
-        log.is_owner().then(|| log.replicas.iter().filter(holds).count())
+        local.is_owner().then(|| local.replicas.iter().filter(holds).count())
     }
 }
 
@@ -155,10 +155,10 @@ impl Recorded {
     /// Adds the slot's last record for each replica that has been sent the record or can be
     /// promoted. `tickets` has the record's number for each replica of the slot, or `None` if it
     /// was not sent.
-    pub(super) fn note(&mut self, slot: u16, log: &SlotLog, tickets: impl IntoIterator<Item = Option<u64>>) {
-        let Some(tenure) = log.tenure() else { return };
+    pub(super) fn note(&mut self, slot: u16, local: &SlotState, tickets: impl IntoIterator<Item = Option<u64>>) {
+        let Some(tenure) = local.tenure() else { return };
         let mut has_mark = false;
-        for (replica, ticket) in log.replicas.iter().zip(tickets) {
+        for (replica, ticket) in local.replicas.iter().zip(tickets) {
             if ticket.is_some() || replica.can_be_promoted() {
                 self.add(Mark { slot, tenure, peer: replica.peer.number, ticket: ticket.unwrap_or(0) });
                 has_mark = true;
@@ -169,10 +169,10 @@ impl Recorded {
         }
     }
 
-    fn note_sent(&mut self, slot: u16, log: &SlotLog) {
-        if !log.replicas.is_empty() {
+    fn note_sent(&mut self, slot: u16, local: &SlotState) {
+        if !local.replicas.is_empty() {
             let ticket = |replica: &Replica| replica.is_sent_effects().then(|| replica.last_sent.get());
-            self.note(slot, log, log.replicas.iter().map(ticket));
+            self.note(slot, local, local.replicas.iter().map(ticket));
         }
     }
 
@@ -223,38 +223,38 @@ impl Replication {
     #[inline]
     pub fn lacks_replicas(&self, slot: u16) -> bool {
         let needed = self.needed_replicas();
-        needed > 0 && self.log(slot).lock().replicas.iter().filter(|replica| replica.in_sync).count() < needed
+        needed > 0 && self.slot_state(slot).lock().replicas.iter().filter(|replica| replica.in_sync).count() < needed
     }
 
     /// Adds everything that was sent to the slot's replicas so far, as if the client had written
     /// it. Call it for a client that has read the slot. Adds nothing if the slot has no replicas.
     pub fn seen(&self, slot: u16, recorded: &mut Recorded) {
-        recorded.note_sent(slot, &self.log(slot).lock());
+        recorded.note_sent(slot, &self.slot_state(slot).lock());
     }
 
     /// True if enough replicas have the slot's records. Call it under the lock of the slot's shard.
     #[inline]
     pub fn is_known_safe(&self, slot: u16) -> bool {
         let needed = self.needed_replicas();
-        needed == 0 || self.log(slot).lock_unless_held_by(needed).is_none()
+        needed == 0 || self.slot_state(slot).lock_unless_held_by(needed).is_none()
     }
 
     /// As [`Self::seen`], but adds nothing if enough replicas have the slot's records, or if too
     /// few are in sync for any write.
     pub fn seen_unless_safe(&self, slot: u16, recorded: &mut Recorded) {
         let needed = self.needed_replicas();
-        if let Some(log) = self.log(slot).lock_unless_held_by(needed)
-            && log.replicas.iter().filter(|replica| replica.in_sync).count() >= needed
+        if let Some(local) = self.slot_state(slot).lock_unless_held_by(needed)
+            && local.replicas.iter().filter(|replica| replica.in_sync).count() >= needed
         {
-            recorded.note_sent(slot, &log);
+            recorded.note_sent(slot, &local);
         }
     }
 
     /// Lets a write wait for replicas that the slot does not have yet, if any are needed.
     pub fn await_missing_replicas(&self, slot: u16, recorded: &mut Recorded) {
-        let log = self.log(slot).lock();
-        if self.needed_replicas() > 0 && log.replicas.is_empty() {
-            recorded.note(slot, &log, []);
+        let local = self.slot_state(slot).lock();
+        if self.needed_replicas() > 0 && local.replicas.is_empty() {
+            recorded.note(slot, &local, []);
         }
     }
 
@@ -268,10 +268,10 @@ impl Replication {
         };
         let mut recorded = Recorded::default();
         for slot in slots.iter() {
-            let log = self.log(slot).lock();
-            if !log.replicas.is_empty() {
+            let local = self.slot_state(slot).lock();
+            if !local.replicas.is_empty() {
                 let mut of_slot = Recorded::default();
-                of_slot.note(slot, &log, log.replicas.iter().map(through));
+                of_slot.note(slot, &local, local.replicas.iter().map(through));
                 recorded.marks.extend(of_slot.marks);
             }
         }
@@ -308,15 +308,15 @@ impl Replication {
     /// The number of in-sync replicas that have the marked records. All marks must be of one slot.
     /// `None` if this node's ownership of the slot has ended since.
     fn count_in_slot(&self, marks: &[Mark]) -> Option<usize> {
-        let log = self.log(marks.first()?.slot).lock();
-        if marks.iter().any(|mark| log.tenure() != Some(mark.tenure)) {
+        let local = self.slot_state(marks.first()?.slot).lock();
+        if marks.iter().any(|mark| local.tenure() != Some(mark.tenure)) {
             return None;
         }
         let ticket = |peer| marks.iter().filter(|mark| mark.peer == peer).map(|mark| mark.ticket).max();
         let holds = |replica: &&Replica| {
             replica.in_sync && replica.has_processed(ticket(replica.peer.number).unwrap_or_default())
         };
-        Some(log.replicas.iter().filter(holds).count())
+        Some(local.replicas.iter().filter(holds).count())
     }
 
     /// Waits until every replica that can be promoted has all of these records. Returns false if
@@ -398,12 +398,12 @@ impl Replication {
 
     /// As [`Self::count_in_slot`], but tells whether enough disks have the records.
     fn is_synced(&self, marks: &[Mark], replaces_owner: bool) -> Option<bool> {
-        let log = self.log(marks.first()?.slot).lock();
-        if marks.iter().any(|mark| log.tenure() != Some(mark.tenure)) {
+        let local = self.slot_state(marks.first()?.slot).lock();
+        if marks.iter().any(|mark| local.tenure() != Some(mark.tenure)) {
             return None;
         }
         let ticket = |peer| marks.iter().filter(|mark| mark.peer == peer).map(|mark| mark.ticket).max();
-        let in_sync = || log.replicas.iter().filter(|replica| replica.in_sync);
+        let in_sync = || local.replicas.iter().filter(|replica| replica.in_sync);
         let with_log = || in_sync().filter(|replica| self.may_have_log(&replica.peer));
         let synced = with_log().filter(|it| self.has_synced(it, ticket(it.peer.number).unwrap_or_default())).count();
         let is_every_log = synced == with_log().count() && synced < in_sync().count();
@@ -451,13 +451,13 @@ impl Replication {
     /// True if the peer has none of the slots, and will have none when it has processed the records
     /// under way.
     fn has_lost_all(&self, slots: &SlotSet, to: NodeNumber) -> bool {
-        slots.iter().all(|slot| self.log(slot).lock().replica(to).is_none_or(|replica| !replica.is_following()))
+        slots.iter().all(|slot| self.slot_state(slot).lock().replica(to).is_none_or(|replica| !replica.is_following()))
     }
 
     /// True if the peer has a complete replica of the slot. The latest records may still be under
     /// way to it.
     fn holds(&self, slot: u16, peer: NodeNumber) -> bool {
-        self.log(slot).lock().replica(peer).is_some_and(|replica| replica.has_processed(0))
+        self.slot_state(slot).lock().replica(peer).is_some_and(|replica| replica.has_processed(0))
     }
 
     /// The peers that a request expects its acknowledgements from: the `wanted` first ones of each slot. The
@@ -501,17 +501,17 @@ impl Replication {
     }
 
     fn is_held(&self, mark: &Mark) -> bool {
-        let mut log = self.log(mark.slot).lock();
-        let is_same = log.tenure() == Some(mark.tenure);
-        is_same && log.replica(mark.peer).is_some_and(|replica| replica.in_sync && replica.has_processed(mark.ticket))
+        let mut local = self.slot_state(mark.slot).lock();
+        let is_same = local.tenure() == Some(mark.tenure);
+        is_same && local.replica(mark.peer).is_some_and(|replica| replica.in_sync && replica.has_processed(mark.ticket))
     }
 
     fn state_of(&self, mark: &Mark) -> MarkState {
-        let mut log = self.log(mark.slot).lock();
-        if log.tenure() != Some(mark.tenure) {
+        let mut local = self.slot_state(mark.slot).lock();
+        if local.tenure() != Some(mark.tenure) {
             return MarkState::Lost;
         }
-        match log.replica(mark.peer) {
+        match local.replica(mark.peer) {
             Some(replica) if replica.can_be_promoted() && !replica.has_processed(mark.ticket) => MarkState::Pending,
             _ => MarkState::Held,
         }
@@ -524,14 +524,14 @@ impl Replication {
             return;
         }
         if let Some(peer) = self.peer(mark.peer) {
-            let mut log = self.log(mark.slot).lock();
-            let replica = log.replica(mark.peer).filter(|replica| replica.can_be_promoted());
+            let mut local = self.slot_state(mark.slot).lock();
+            let replica = local.replica(mark.peer).filter(|replica| replica.can_be_promoted());
             // A peer may have processed the record, although its replica does not count as in sync
             // yet. Such a peer must not wake the waiter at once, or the waiter would spin.
             let record = replica
                 .and_then(|replica| replica.complete_after(mark.ticket))
                 .filter(|record| peer.processed() < *record);
-            drop(log);
+            drop(local);
             // If there is no record to wait for, check again after the peer's next message.
             peer.wake_after(record.unwrap_or_else(|| peer.processed() + 1), wake, delivery);
         }

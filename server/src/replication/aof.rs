@@ -234,9 +234,9 @@ impl AppendOnlyLog {
     }
 
     /// Asks the writer to sync the ticket's changes now.
-    pub fn request_sync(&self, ticket: LogTicket) {
+    pub fn request_fsync(&self, ticket: LogTicket) {
         let mut buffer = self.buffer.lock();
-        let (is_new, expects_more) = (buffer.request_sync(ticket), buffer.expects_requests());
+        let (is_new, expects_more) = (buffer.request_fsync(ticket), buffer.expects_requests());
         drop(buffer);
         if is_new {
             self.has_work.notify_one();
@@ -252,7 +252,7 @@ impl AppendOnlyLog {
 
     /// Waits until the ticket's changes are on disk. The caller sets a time limit.
     pub async fn durable(&self, ticket: LogTicket) {
-        self.request_sync(ticket);
+        self.request_fsync(ticket);
         self.wait_until(&self.has_changed, |buffer| buffer.is_durable(ticket)).await;
     }
 

@@ -12,7 +12,7 @@ use super::effect::{Effect, Record};
 use super::huge::Arrivals;
 use super::replica::Source;
 use super::replica_state::{ApplyError, Entries, Event, SlotRole, Upstream};
-use super::slot_log::SlotLog;
+use super::slot_state::SlotState;
 use super::{Host, Replication};
 use crate::base::guards::Guard;
 
@@ -27,7 +27,7 @@ impl Replication {
         &self,
         host: &dyn Host,
         keyspace: &mut Keyspace<'_>,
-        log: &mut SlotLog,
+        local: &mut SlotState,
         &Source { from, stream, .. }: &Source<'_>,
         (record, bytes): (&Record<'_>, &Bytes),
         arrived: &mut Arrivals,
@@ -36,55 +36,55 @@ impl Replication {
         let sender = |since| Upstream { owner: from, since, stream };
         match record {
             Record::Follow { .. } | Record::Begin { .. }
-                if log.state().is_restored() && self.is_loading_copies.load(Relaxed) =>
+                if local.state().is_restored() && self.is_loading_copies.load(Relaxed) =>
             {
-                log.apply(keyspace, slot, Event::Refused { stream })?;
+                local.apply(keyspace, slot, Event::Refused { stream })?;
             }
             Record::Follow { former_epoch, position, .. } => {
-                let is_there = [*position, Position { epoch: *former_epoch, ..*position }].contains(&log.position);
-                log.apply(keyspace, slot, Event::Follow { sender: sender(position.epoch), is_there })?;
-                log.position = *position;
+                let is_there = [*position, Position { epoch: *former_epoch, ..*position }].contains(&local.position);
+                local.apply(keyspace, slot, Event::Follow { sender: sender(position.epoch), is_there })?;
+                local.position = *position;
             }
             Record::Continue { since, position, .. } => {
-                let is_there = log.position == *position;
-                log.apply(keyspace, slot, Event::Continue { sender: sender(*since), is_there })?;
+                let is_there = local.position == *position;
+                local.apply(keyspace, slot, Event::Continue { sender: sender(*since), is_there })?;
             }
             Record::Begin { position, .. } => {
-                let entries = log.apply(keyspace, slot, Event::Begin { sender: sender(position.epoch) })?;
-                log.resync = (entries == Entries::Keep).then(Box::default);
-                (log.sync_position, log.last_effect) = (*position, Default::default());
+                let entries = local.apply(keyspace, slot, Event::Begin { sender: sender(position.epoch) })?;
+                local.resync = (entries == Entries::Keep).then(Box::default);
+                (local.sync_position, local.last_effect) = (*position, Default::default());
             }
             Record::Entry { db, key, entry, .. } => {
-                log.apply(keyspace, slot, Event::Entry { stream })?;
+                local.apply(keyspace, slot, Event::Entry { stream })?;
                 let key = host.store().key(*db, slot, key);
                 arrived.install(keyspace, &key, &bytes.slice_ref(entry))?;
-                log.received(&key);
+                local.received(&key);
             }
             Record::End { position, .. } => {
-                let is_there = *log.stream_position() == *position;
-                log.expect(stream, is_there && log.resync.as_ref().is_none_or(|resync| resync.is_complete()))?;
-                if let Some(resync) = log.resync.take() {
+                let is_there = *local.stream_position() == *position;
+                local.expect(stream, is_there && local.resync.as_ref().is_none_or(|resync| resync.is_complete()))?;
+                if let Some(resync) = local.resync.take() {
                     resync.finish(host.store(), keyspace, slot);
                 }
-                log.apply(keyspace, slot, Event::End { stream })?;
-                log.position = *position;
+                local.apply(keyspace, slot, Event::End { stream })?;
+                local.position = *position;
             }
             Record::Effect { sequence, effect, .. } => {
-                let is_next = *sequence == log.stream_position().sequence + 1;
-                log.expect(stream, is_next)?;
-                log.stream_position().sequence = *sequence;
-                let unfinished = UnfinishedEffect { log, stream };
-                apply_effect(host, keyspace, unfinished.log, slot, effect, bytes, arrived)?;
+                let is_next = *sequence == local.stream_position().sequence + 1;
+                local.expect(stream, is_next)?;
+                local.stream_position().sequence = *sequence;
+                let unfinished = UnfinishedEffect { local, stream };
+                apply_effect(host, keyspace, unfinished.local, slot, effect, bytes, arrived)?;
                 std::mem::forget(unfinished);
             }
             Record::Digest { sequence, cutoff, digest, .. } => {
-                log.expect(stream, log.state().is_advancing() && log.position.sequence == *sequence)?;
+                local.expect(stream, local.state().is_advancing() && local.position.sequence == *sequence)?;
                 let is_equal = keyspace.digest_slot(slot, *cutoff, DigestLimits::NONE) == Some(*digest)
-                    || log.state().is_restored() && !self.guards.has(Guard::Histories);
-                log.apply(keyspace, slot, Event::Digest { stream, is_equal })?;
+                    || local.state().is_restored() && !self.guards.has(Guard::Histories);
+                local.apply(keyspace, slot, Event::Digest { stream, is_equal })?;
             }
             Record::ReplicaIncomplete { .. } => {
-                log.apply(keyspace, slot, Event::EntryWithheld { stream })?;
+                local.apply(keyspace, slot, Event::EntryWithheld { stream })?;
             }
             // The caller applies the record of each slot, and those that change no slot.
             Record::Joint { .. }
@@ -110,7 +110,7 @@ impl Replication {
 fn apply_effect(
     host: &dyn Host,
     keyspace: &mut Keyspace<'_>,
-    log: &mut SlotLog,
+    local: &mut SlotState,
     slot: u16,
     effect: &Effect<'_>,
     bytes: &Bytes,
@@ -120,39 +120,39 @@ fn apply_effect(
         Effect::Put { db, key, entry } => {
             let key = host.store().key(*db, slot, key);
             arrived.install(keyspace, &key, &bytes.slice_ref(entry))?;
-            log.received(&key);
+            local.received(&key);
         }
         Effect::Remove { db, key } => {
             let key = host.store().key(*db, slot, key);
             keyspace.uninstall(&key);
-            log.received(&key);
+            local.received(&key);
         }
         Effect::Flush { db } => {
             keyspace.clear_slot(slot, *db);
-            if let Some(resync) = &mut log.resync {
+            if let Some(resync) = &mut local.resync {
                 let flushed = db.map_or(0..host.store().databases(), |db| db..db.saturating_add(1));
                 flushed.for_each(|db| resync.flush(db));
             }
         }
         Effect::Together { effects } => {
             for effect in effects {
-                apply_effect(host, keyspace, log, slot, effect, bytes, arrived)?;
+                apply_effect(host, keyspace, local, slot, effect, bytes, arrived)?;
             }
         }
         Effect::Run { db, key_at, size, args, .. } => {
             let Some(key) = args.get(*key_at as usize) else { return Err(ApplyError::Malformed) };
             let key = host.store().key(*db, slot, key);
-            if let Some(resync) = log.resync.as_mut().filter(|resync| !resync.contains(&key)) {
+            if let Some(resync) = local.resync.as_mut().filter(|resync| !resync.contains(&key)) {
                 resync.skip(&key);
                 return Ok(());
             }
             // The command has the owner's time, at which the key may still have been live. Or the
             // replica may lack an entry that the owner has.
             let is_lost =
-                keyspace.may_have_expired_since(&key) || log.state().lacks_entries() && keyspace.peek(&key).is_none();
+                keyspace.may_have_expired_since(&key) || local.state().lacks_entries() && keyspace.peek(&key).is_none();
             host.run(keyspace, *db, Args::from(&args[..]));
             let left = keyspace.peek(&key).map(|entry| entry.value().lasting_size() as u64);
-            if log.state().is_advancing() && (is_lost || left != Some(*size)) {
+            if local.state().is_advancing() && (is_lost || left != Some(*size)) {
                 return Err(ApplyError::Diverged);
             }
         }
@@ -162,17 +162,17 @@ fn apply_effect(
 
 /// Marks the replica as diverged when it is dropped, which happens after an error and after a panic.
 struct UnfinishedEffect<'l> {
-    log: &'l mut SlotLog,
+    local: &'l mut SlotState,
     stream: u64,
 }
 
 impl Drop for UnfinishedEffect<'_> {
     fn drop(&mut self) {
-        self.log.note(Event::EffectFailed { stream: self.stream });
+        self.local.note(Event::EffectFailed { stream: self.stream });
     }
 }
 
-impl SlotLog {
+impl SlotState {
     /// Rejects a record, unless the replica takes its stream and the record `fits` the replica's position.
     #[inline]
     fn expect(&mut self, stream: u64, fits: bool) -> Result<(), ApplyError> {

@@ -58,16 +58,16 @@ impl Replication {
     /// refused the slot are sent the owner's position (`Follow`) again.
     pub fn audit_slot(&self, host: &dyn Host, slot: u16) {
         let now = host.now();
-        if self.log(slot).lock().replicas.is_empty() {
+        if self.slot_state(slot).lock().replicas.is_empty() {
             return;
         }
         let keyspace = host.store().lock(slot, now);
-        let mut log = self.log(slot).lock();
-        log.offer_again(slot);
+        let mut local = self.slot_state(slot).lock();
+        local.offer_again(slot);
         let cutoff = now + MARGIN;
         if let Some(digest) = keyspace.digest_slot(slot, cutoff, LIMITS) {
-            let mut record = Record::Digest { slot, sequence: log.position.sequence, cutoff, digest }.encode();
-            log.send_digest(&mut record);
+            let mut record = Record::Digest { slot, sequence: local.position.sequence, cutoff, digest }.encode();
+            local.send_digest(&mut record);
         }
     }
 

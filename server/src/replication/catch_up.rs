@@ -24,7 +24,7 @@ use forebay_store::{Keyspace, SlotCursor, VisitedEntry};
 use super::effect::{Lag, Record, Writer};
 use super::outbox::Shared;
 use super::peer::Peer;
-use super::slot_log::{SlotLog, Stage, Takeover};
+use super::slot_state::{SlotState, Stage, Takeover};
 use super::{Host, Replication, audit};
 use crate::base::guards::Guard;
 
@@ -39,15 +39,15 @@ impl Replication {
     /// Sends a replica the records that it has missed, or requests a full sync for it.
     pub(super) fn catch_up(&self, host: &dyn Host, peer: &Peer, slot: u16, lag: Lag) {
         let keyspace = host.store().lock(slot, host.now());
-        let mut log = self.log(slot).lock();
-        let Some(replica) = log.replica(peer.number).filter(|replica| replica.stage == Stage::SyncRequested) else {
+        let mut local = self.slot_state(slot).lock();
+        let Some(replica) = local.replica(peer.number).filter(|replica| replica.stage == Stage::SyncRequested) else {
             return;
         };
         let assigned_at = replica.assigned_at;
-        match self.missed_records(&keyspace, &log, slot, assigned_at, lag) {
+        match self.missed_records(&keyspace, &local, slot, assigned_at, lag) {
             Some(records) => {
                 self.counts.caught_up.fetch_add(1, Relaxed);
-                log.send_missed(slot, peer.number, records);
+                local.send_missed(slot, peer.number, records);
             }
             None => {
                 self.counts.failed_catch_ups.fetch_add(1, Relaxed);
@@ -59,19 +59,19 @@ impl Replication {
     fn missed_records(
         &self,
         keyspace: &Keyspace<'_>,
-        log: &SlotLog,
+        local: &SlotState,
         slot: u16,
         assigned_at: u64,
         Lag { position: from, is_restored }: Lag,
     ) -> Option<Records> {
-        let (here, checks_history) = (log.position, self.guards.has(Guard::Histories));
+        let (here, checks_history) = (local.position, self.guards.has(Guard::Histories));
         let is_before = |it: &Takeover| {
             let is_same_history = it.from.epoch == from.epoch && from.sequence <= it.from.sequence;
             is_same_history && (it.is_exact || is_restored) || !checks_history
         };
-        let takeover = if from.epoch == here.epoch { None } else { Some(log.takeover.filter(is_before)?) };
+        let takeover = if from.epoch == here.epoch { None } else { Some(local.takeover.filter(is_before)?) };
         here.sequence.checked_sub(from.sequence)?;
-        let mut effects = self.backlog.effects(slot, log.last_effect, from.sequence, here.sequence)?;
+        let mut effects = self.backlog.effects(slot, local.last_effect, from.sequence, here.sequence)?;
         let mut records = Records::default();
         records.add(&Record::Continue { slot, since: here.epoch, position: from });
         if let Some(takeover) = takeover {
@@ -105,7 +105,7 @@ impl Replication {
     }
 }
 
-impl SlotLog {
+impl SlotState {
     fn send_missed(&mut self, slot: u16, number: NodeNumber, Records { mut bytes, count }: Records) {
         let Some(replica) = self.replica(number) else { return };
         if let Some(last) = replica.push(&Shared::new(&mut bytes, count)) {

@@ -19,7 +19,7 @@ use super::effect::{LENGTH, MAX_RECORD, Record, Writer};
 use super::huge::{OutgoingValue, is_huge};
 use super::outbox::Shared;
 use super::peer::Peer;
-use super::slot_log::{Replica, SlotLog, Stage};
+use super::slot_state::{Replica, SlotState, Stage};
 use super::{Host, Replication};
 
 /// The number of slots that are sent to a peer in turns, so that a large slot does not delay the
@@ -89,30 +89,30 @@ impl<'p> FullSyncs<'p> {
     /// Sends some entries of a slot. Returns true if there are more.
     fn send_some(&mut self, replication: &Replication, host: &dyn Host, slot: u16) -> bool {
         let mut keyspace = host.store().lock(slot, host.now());
-        let mut log = replication.log(slot).lock();
+        let mut local = replication.slot_state(slot).lock();
         let number = self.peer.number;
-        if log.replica(number).is_some_and(|replica| replica.stage == Stage::SyncRequested) {
+        if local.replica(number).is_some_and(|replica| replica.stage == Stage::SyncRequested) {
             replication.counts.slots_sent.fetch_add(1, Relaxed);
-            log.begin(slot, number);
+            local.begin(slot, number);
         }
-        let Some(Stage::Syncing { cursor }) = log.replica(number).map(|replica| replica.stage) else {
+        let Some(Stage::Syncing { cursor }) = local.replica(number).map(|replica| replica.stage) else {
             return false;
         };
         replication.counts.sync_steps.fetch_add(1, Relaxed);
         let mut huge = Vec::new();
-        let next = self.send_entries(&keyspace, &mut log, slot, cursor, &mut huge);
+        let next = self.send_entries(&keyspace, &mut local, slot, cursor, &mut huge);
         for (db, key) in &huge {
             if let Some(value) = OutgoingValue::begin(&mut keyspace, &host.store().key(*db, slot, key)) {
                 self.buffer.clear();
                 Record::Entry { slot, db: *db, key, entry: &[] }.write(&mut self.buffer);
-                log.send_entries(number, Shared::new(&mut self.buffer, 1).after(&[value]));
+                local.send_entries(number, Shared::new(&mut self.buffer, 1).after(&[value]));
             }
         }
         let Some(next) = next else {
-            log.end(slot, number);
+            local.end(slot, number);
             return false;
         };
-        if let Some(replica) = log.replica(number) {
+        if let Some(replica) = local.replica(number) {
             replica.stage = Stage::Syncing { cursor: next };
         }
         true
@@ -123,7 +123,7 @@ impl<'p> FullSyncs<'p> {
     fn send_entries(
         &mut self,
         keyspace: &Keyspace<'_>,
-        log: &mut SlotLog,
+        local: &mut SlotState,
         slot: u16,
         cursor: SlotCursor,
         huge: &mut Vec<(u16, Vec<u8>)>,
@@ -149,7 +149,7 @@ impl<'p> FullSyncs<'p> {
             entries < ENTRIES && parts.is_empty() && buffer.len() < BYTES
         });
         if entries > 0 {
-            log.send_entries(self.peer.number, Shared::with_parts(parts, buffer, entries));
+            local.send_entries(self.peer.number, Shared::with_parts(parts, buffer, entries));
         }
         next
     }
@@ -176,8 +176,8 @@ impl Replication {
         };
         let mut complete: Vec<(NodeNumber, SlotSet)> = Vec::new();
         for slot in 0..SLOT_COUNT {
-            let mut log = self.log(slot).lock();
-            for replica in log.replicas.iter_mut().filter(is_complete) {
+            let mut local = self.slot_state(slot).lock();
+            for replica in local.replicas.iter_mut().filter(is_complete) {
                 replica.is_proposed = true;
                 let number = replica.peer.number;
                 match complete.iter_mut().find(|(known, _)| *known == number) {
@@ -193,14 +193,14 @@ impl Replication {
     fn incomplete_peers(&self) -> HashSet<NodeNumber> {
         let mut incomplete = HashSet::new();
         for slot in 0..SLOT_COUNT {
-            let log = self.log(slot).lock();
-            let syncing = log.replicas.iter().filter(|replica| !replica.in_sync && !self.may_count(replica));
+            let local = self.slot_state(slot).lock();
+            let syncing = local.replicas.iter().filter(|replica| !replica.in_sync && !self.may_count(replica));
             incomplete.extend(syncing.map(|replica| replica.peer.number));
         }
         incomplete
     }
 
     pub(super) fn is_newly_complete(&self, slot: u16, number: NodeNumber) -> bool {
-        self.log(slot).lock().replica(number).is_some_and(|replica| !replica.in_sync && replica.has_processed(0))
+        self.slot_state(slot).lock().replica(number).is_some_and(|replica| !replica.in_sync && replica.has_processed(0))
     }
 }

@@ -126,7 +126,7 @@ impl Arrivals {
 impl Replication {
     /// True if a replica of the slot is far behind.
     pub fn is_pressed(&self, slot: u16) -> bool {
-        self.log(slot).lock().is_pressed()
+        self.slot_state(slot).lock().is_pressed()
     }
 
     /// The size from which an effect has no copy of its value.
@@ -185,7 +185,7 @@ impl Replication {
     /// Frees the pieces so far of the values that the replica will refuse.
     pub(super) fn review(&self, stream: u64, arrivals: &mut Arrivals) {
         for (name, entry) in &mut arrivals.values {
-            if !self.log(name.slot).lock().state().takes(stream) {
+            if !self.slot_state(name.slot).lock().state().takes(stream) {
                 *entry = None;
             }
         }
@@ -194,8 +194,8 @@ impl Replication {
     /// Makes room for a new value. A replica that can be promoted must keep the old one meanwhile.
     fn supersede(&self, host: &dyn Host, stream: u64, key: &Key<'_>) {
         let mut keyspace = host.store().lock(key.slot(), host.now());
-        let log = self.log(key.slot()).lock();
-        if !log.is_in_sync && log.state().is_receiving() && log.state().takes(stream) {
+        let local = self.slot_state(key.slot()).lock();
+        if !local.is_in_sync && local.state().is_receiving() && local.state().takes(stream) {
             keyspace.uninstall(key);
         }
     }

@@ -26,13 +26,13 @@ use super::outbox::Shared;
 use super::peer::Peer;
 use super::recording::{ChangedKey, HugeValues, write_changes, write_removals};
 use super::renames::{self, RenamedKeys};
-use super::slot_log::{Replica, SlotLog};
+use super::slot_state::{Replica, SlotState};
 use super::{Recorded, Replication};
 
 /// The changes of one slot.
 struct SlotChanges<'r, 'w> {
     changes: &'r [ChangedKey<'w>],
-    log: MutexGuard<'r, SlotLog>,
+    local: MutexGuard<'r, SlotState>,
     /// The record that follows the command's renames.
     record: SlotRecord,
 }
@@ -63,7 +63,7 @@ impl SlotChanges<'_, '_> {
     }
 
     fn replica_at(&self, receiver: &Receiver) -> Option<&Replica> {
-        self.log.replicas.iter().find(|replica| receiver.gets(replica))
+        self.local.replicas.iter().find(|replica| receiver.gets(replica))
     }
 }
 
@@ -79,16 +79,16 @@ impl Replication {
     ) {
         let of_slots = changes.chunk_by(|one, next| one.key.slot() == next.key.slot());
         let mut slots: Vec<_> = of_slots.filter_map(|changes| self.begin_slot(changes)).collect();
-        let sequence_of = |slot| slots.iter().find(|it| it.slot() == slot).map(|it| it.log.position.sequence);
+        let sequence_of = |slot| slots.iter().find(|it| it.slot() == slot).map(|it| it.local.position.sequence);
         let mut renames = renames::with_sequences(renamed, sequence_of);
         for slot in &mut slots {
             slot.record = self.slot_record(keyspace, slot, !renames.is_empty());
         }
         if slots.iter().map(|slot| slot.record.bytes.len()).sum::<usize>() > MAX_RECORD {
             renames.clear();
-            for SlotChanges { changes, log, record } in &mut slots {
+            for SlotChanges { changes, local, record } in &mut slots {
                 *record = SlotRecord::default();
-                write_removals(changes, log.position.sequence, &mut record.bytes);
+                write_removals(changes, local.position.sequence, &mut record.bytes);
             }
         }
         let mut encoded_renames = Vec::new();
@@ -102,19 +102,20 @@ impl Replication {
             };
         }
         let mut receivers: Vec<Receiver> = Vec::new();
-        for slot in slots.iter_mut().filter(|slot| !slot.log.replicas.is_empty()) {
+        for slot in slots.iter_mut().filter(|slot| !slot.local.replicas.is_empty()) {
             // A partial sync has neither pieces nor other slots.
             if slot.record.values.is_empty() && !renames.iter().any(|rename| rename.to.slot == slot.slot()) {
-                self.backlog.keep_own(&mut slot.log.last_effect, &slot.record.bytes, &[]);
+                self.backlog.keep_own(&mut slot.local.last_effect, &slot.record.bytes, &[]);
             }
-            for replica in slot.log.replicas.iter().filter(|replica| replica.is_sent_effects()) {
+            for replica in slot.local.replicas.iter().filter(|replica| replica.is_sent_effects()) {
                 if !receivers.iter().any(|receiver| receiver.gets(replica)) {
                     let (peer, generation) = (Arc::clone(&replica.peer), replica.generation());
                     receivers.push(Receiver { peer, generation, ticket: None });
                 }
             }
         }
-        let prompt = slots.iter().find(|slot| !slot.log.replicas.is_empty()).and_then(|slot| slot.log.prompt_replica());
+        let prompt =
+            slots.iter().find(|slot| !slot.local.replicas.is_empty()).and_then(|slot| slot.local.prompt_replica());
         for receiver in &mut receivers {
             let SlotRecord { mut bytes, values } =
                 self.record_for(keyspace, receiver, &slots, &renames, &encoded_renames);
@@ -122,30 +123,30 @@ impl Replication {
             let record = Shared::new(&mut bytes, 1).after(&values);
             receiver.ticket = receiver.peer.outbox.push_as(receiver.generation, &record, delivery);
         }
-        for slot in slots.iter().filter(|slot| !slot.log.replicas.is_empty()) {
+        for slot in slots.iter().filter(|slot| !slot.local.replicas.is_empty()) {
             let ticket = |replica: &Replica| {
                 let receiver = receivers.iter().find(|receiver| receiver.gets(replica));
                 receiver.and_then(|receiver| receiver.ticket).inspect(|ticket| replica.last_sent.set(*ticket))
             };
-            recorded.note(slot.slot(), &slot.log, slot.log.replicas.iter().map(ticket));
+            recorded.note(slot.slot(), &slot.local, slot.local.replicas.iter().map(ticket));
         }
     }
 
     /// Gives the changes of one slot their sequence number. `None` if nothing needs their record.
     fn begin_slot<'r, 'w>(&'r self, changes: &'r [ChangedKey<'w>]) -> Option<SlotChanges<'r, 'w>> {
         let slot = changes[0].key.slot();
-        let mut log = self.log(slot).lock();
-        if !log.is_owner() {
+        let mut local = self.slot_state(slot).lock();
+        if !local.is_owner() {
             return None;
         }
-        self.suspend_in(&mut log, slot);
-        log.next_sequence();
-        if !log.replicas.is_empty() {
+        self.suspend_in(&mut local, slot);
+        local.next_sequence();
+        if !local.replicas.is_empty() {
             self.counts.recorded.fetch_add(changes.len() as u64, Relaxed);
         } else if self.aof().is_none() {
             return None;
         }
-        Some(SlotChanges { changes, log, record: SlotRecord::default() })
+        Some(SlotChanges { changes, local, record: SlotRecord::default() })
     }
 
     /// The slot's record, for a replica that applies the command's renames first, or for one that does not.
@@ -157,7 +158,7 @@ impl Replication {
     ) -> SlotRecord {
         let changes =
             slot.changes.iter().filter_map(|it| if follows_renames { renames::rest_of(it) } else { Some(*it) });
-        let (place, mut bytes) = ((slot.slot(), slot.log.position.sequence), Vec::new());
+        let (place, mut bytes) = ((slot.slot(), slot.local.position.sequence), Vec::new());
         let values = write_changes(keyspace, place, changes, self.pieces_from(), &mut bytes);
         SlotRecord { bytes, values }
     }

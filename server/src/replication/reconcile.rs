@@ -10,7 +10,7 @@ use forebay_store::{Garbage, Keyspace};
 
 use super::peer::Peer;
 use super::replica_state::{Event, Missed, SlotRole};
-use super::slot_log::{Replica, SlotLog, Takeover};
+use super::slot_state::{Replica, SlotState, Takeover};
 use super::{Host, Replication};
 use crate::base::guards::Guard;
 
@@ -46,7 +46,7 @@ impl Replication {
             if kept.is_none() {
                 self.apply_slot(host, &mut keyspace, slot, here, new);
             }
-            let role = self.log(slot).lock().role();
+            let role = self.slot_state(slot).lock().role();
             changed(&mut keyspace, slot, role);
             garbage = std::mem::take(keyspace.garbage());
             drop(keyspace);
@@ -63,9 +63,9 @@ impl Replication {
     /// Declares the entries that this node has of a slot complete, although no owner has sent them.
     /// So they stay when the node becomes the slot's owner.
     pub fn vouch_for(&self, slot: u16) {
-        let mut log = self.log(slot).lock();
-        log.note(Event::Vouched);
-        log.position = Position { epoch: 0, sequence: 1 };
+        let mut local = self.slot_state(slot).lock();
+        local.note(Event::Vouched);
+        local.position = Position { epoch: 0, sequence: 1 };
     }
 
     /// The epoch of the last cluster state that was applied.
@@ -78,7 +78,7 @@ impl Replication {
     /// state that removed the owner, the positions stay the same until there is a new owner. A
     /// replica that was never complete has the default position.
     pub fn positions(&self, slots: impl IntoIterator<Item = u16>) -> Vec<(u16, Position)> {
-        slots.into_iter().map(|slot| (slot, self.log(slot).lock().position)).collect()
+        slots.into_iter().map(|slot| (slot, self.slot_state(slot).lock().position)).collect()
     }
 
     /// The slots that have changed, and those that are [unsettled](Self::is_unsettled).
@@ -96,17 +96,17 @@ impl Replication {
     /// `Follow` again, because most refusals are due to an outdated cluster state. Also true if
     /// the slot was restored, which may have begun after the state that gave it an owner.
     fn is_unsettled(&self, slot: u16, epoch: u64) -> bool {
-        let log = self.log(slot).lock();
-        log.state().is_restored() || log.refused_since().is_some_and(|assigned_at| assigned_at < epoch)
+        let local = self.slot_state(slot).lock();
+        local.state().is_restored() || local.refused_since().is_some_and(|assigned_at| assigned_at < epoch)
     }
 
     /// Ends the node's role in a slot after it was declared down. The data stays as if it were restored.
     fn set_aside(&self, slot: u16, here: NodeNumber, listed: &Slot, is_current: bool) {
-        let mut log = self.log(slot).lock();
-        self.end_read_leases(&mut log, slot, here, listed);
-        log.note(Event::DeclaredDown { missed: if is_current { Missed::Invalidations } else { Missed::Writes } });
-        if log.state().is_restored() {
-            log.replicas.clear();
+        let mut local = self.slot_state(slot).lock();
+        self.end_read_leases(&mut local, slot, here, listed);
+        local.note(Event::DeclaredDown { missed: if is_current { Missed::Invalidations } else { Missed::Writes } });
+        if local.state().is_restored() {
+            local.replicas.clear();
             self.maybe_unsettled.lock().insert(slot);
         }
     }
@@ -120,26 +120,26 @@ impl Replication {
         state: &ClusterState,
     ) {
         let (listed, since) = (state.slot(slot), state.slot(slot).owned_since);
-        let mut log = self.log(slot).lock();
-        let before = log.role();
-        self.end_read_leases(&mut log, slot, here, listed);
+        let mut local = self.slot_state(slot).lock();
+        let before = local.role();
+        self.end_read_leases(&mut local, slot, here, listed);
         let is_in_sync = listed.replicas.contains(&here);
         let holds = is_in_sync || listed.syncing.contains(&here);
         // A syncing node may take over a lost slot, even without having seen the state with the loss.
         let follows_loss = || listed.owner == Some(here) && listed.replicas.is_empty() && state.losses().epoch >= since;
         if holds && listed.is_lost() || follows_loss() {
-            log.note(Event::Lost);
+            local.note(Event::Lost);
         }
         if listed.owner == Some(here) {
             let is_takeover = before != SlotRole::Owner { since };
             if is_takeover {
-                log.take_over(host, keyspace, slot, since);
+                local.take_over(host, keyspace, slot, since);
             }
-            let position = log.position;
-            self.update_replicas(&mut log, slot, here, listed, state.epoch(), is_takeover);
-            if log.position != position && log.state().is_logged() {
+            let position = local.position;
+            self.update_replicas(&mut local, slot, here, listed, state.epoch(), is_takeover);
+            if local.position != position && local.state().is_logged() {
                 // No effect leads to the new position, so data from the disk could not catch up with it.
-                self.log_position(keyspace, &mut log, slot);
+                self.log_position(keyspace, &mut local, slot);
             }
             // A new replica may have entries that this node has never had.
             keyspace.mark_for_flush(slot);
@@ -149,33 +149,33 @@ impl Replication {
             } else {
                 Event::Unassigned { has_owner: listed.owner.is_some() }
             };
-            let _never_rejected = log.apply(keyspace, slot, event);
-            log.replicas.clear();
-            (log.is_in_sync, log.takeover) = (is_in_sync, None);
+            let _never_rejected = local.apply(keyspace, slot, event);
+            local.replicas.clear();
+            (local.is_in_sync, local.takeover) = (is_in_sync, None);
         }
-        self.log_role(keyspace, &mut log, slot, before);
+        self.log_role(keyspace, &mut local, slot, before);
     }
 
     /// Ends the slot's read leases if its owner changes, and this node's own if it is no longer in
     /// sync.
-    fn end_read_leases(&self, log: &mut SlotLog, slot: u16, here: NodeNumber, listed: &Slot) {
-        let stays_owner = listed.owner == Some(here) && log.role() == SlotRole::Owner { since: listed.owned_since };
+    fn end_read_leases(&self, local: &mut SlotState, slot: u16, here: NodeNumber, listed: &Slot) {
+        let stays_owner = listed.owner == Some(here) && local.role() == SlotRole::Owner { since: listed.owned_since };
         if !stays_owner {
             // The stream may live on, and renew the lease for other slots.
             if self.guards.has(Guard::Handovers) {
-                self.suspend_in(log, slot);
+                self.suspend_in(local, slot);
             }
-            log.readers = None;
+            local.readers = None;
         }
         let role = SlotRole::Replica { owner: listed.owner, since: listed.owned_since };
-        if log.role() != role || !listed.replicas.contains(&here) {
+        if local.role() != role || !listed.replicas.contains(&here) {
             self.readable.forget(slot);
         }
     }
 
     fn update_replicas(
         &self,
-        log: &mut SlotLog,
+        local: &mut SlotState,
         slot: u16,
         here: NodeNumber,
         listed: &Slot,
@@ -186,32 +186,32 @@ impl Replication {
             numbers.iter().filter(|number| **number != here).map(move |number| (*number, in_sync)).collect::<Vec<_>>()
         };
         let assigned = [others(&listed.replicas, true), others(&listed.syncing, false)].concat();
-        log.replicas.retain(|replica| assigned.iter().any(|(number, _)| *number == replica.peer.number));
+        local.replicas.retain(|replica| assigned.iter().any(|(number, _)| *number == replica.peer.number));
         for (number, in_sync) in assigned {
-            let is_refused = log.refused_since().is_some_and(|assigned_at| assigned_at < epoch);
+            let is_refused = local.refused_since().is_some_and(|assigned_at| assigned_at < epoch);
             // True if a syncing replica may have to begin anew. The replica's node may have been
             // down for a moment, and may have lost its data. The cluster then added it to the
             // slot's list `syncing` once more. But this owner may have missed the cluster state in
             // which the node was down.
             let is_replaced = |replica: &Replica| !in_sync && replica.was_added_before(listed.syncing_since);
             let needs_follow = |replica: &Replica| is_refused && replica.has_refused() || is_replaced(replica);
-            match log.replica(number) {
+            match local.replica(number) {
                 Some(replica) if !needs_follow(replica) => {
                     replica.set_in_sync(in_sync);
                     continue;
                 }
                 // `detach` discards `is_proposed`, because an earlier proposal of this replica as
                 // complete no longer holds.
-                Some(replica) if is_replaced(replica) => log.detach(number),
+                Some(replica) if is_replaced(replica) => local.detach(number),
                 Some(_) | None => {}
             }
-            if log.replicas.is_empty() && !is_takeover && log.inherited().is_none() {
+            if local.replicas.is_empty() && !is_takeover && local.inherited().is_none() {
                 // The slot had no replicas. The new sequence number differs from the position of any
                 // earlier replica, so such a replica gets a full sync. But while the slot is unchanged
                 // since the takeover, the former owner's replicas can continue.
-                log.position.sequence += 1;
+                local.position.sequence += 1;
             }
-            log.attach(slot, &self.peer_or_new(number), in_sync, epoch);
+            local.attach(slot, &self.peer_or_new(number), in_sync, epoch);
         }
     }
 
@@ -243,7 +243,7 @@ impl Replication {
     }
 }
 
-impl SlotLog {
+impl SlotState {
     /// Makes this node the owner of the slot. It continues the former owner's sequence numbers, so that
     /// replicas at the same position need no full sync. If its data is not exact, every replica needs one,
     /// because this node would never tell them to remove the entries that it lacks.

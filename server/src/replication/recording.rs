@@ -22,7 +22,7 @@ use super::huge::OutgoingValue;
 use super::outbox::{Delivery, Shared};
 use super::renames;
 use super::replica_state::Event;
-use super::slot_log::{Replica, SlotLog};
+use super::slot_state::{Replica, SlotState};
 use crate::base::changes::{KeyChange, Replay};
 use crate::base::guards::Guard;
 
@@ -113,18 +113,18 @@ impl Replication {
     /// `was_missing` is true if the key had no entry that reads could use. Then no replica answers
     /// with one either, so no reply has to wait for a suspension.
     pub fn record_fill(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, was_missing: bool) {
-        let mut log = self.log(key.slot()).lock();
-        if log.is_pressed() {
-            log.skip_digests(key.slot());
-            self.send_removal(&mut log, key.slot(), key.db(), key.bytes());
+        let mut local = self.slot_state(key.slot()).lock();
+        if local.is_pressed() {
+            local.skip_digests(key.slot());
+            self.send_removal(&mut local, key.slot(), key.db(), key.bytes());
             // A replica that catches up would not learn that it lacks the entry.
-            log.last_effect = Default::default();
+            local.last_effect = Default::default();
             return;
         }
-        if !was_missing || log.readers.is_some() && self.clock_steps.has_recent() {
-            self.suspend_in(&mut log, key.slot());
+        if !was_missing || local.readers.is_some() && self.clock_steps.has_recent() {
+            self.suspend_in(&mut local, key.slot());
         }
-        self.send_change(keyspace, &mut log, &ChangedKey { key: *key, changes: &[] }, None, &mut Recorded::default());
+        self.send_change(keyspace, &mut local, &ChangedKey { key: *key, changes: &[] }, None, &mut Recorded::default());
     }
 
     /// Sends the present entry of a key to the replicas, or the key's removal if it has no entry.
@@ -138,7 +138,7 @@ impl Replication {
 
     /// Call it under the lock of the key's shard when a row without an entry changes or is loaded.
     pub fn record_missing(&self, key: &Key<'_>) {
-        let has_replicas = !self.log(key.slot()).lock().replicas.is_empty();
+        let has_replicas = !self.slot_state(key.slot()).lock().replicas.is_empty();
         if has_replicas && (self.clocks.is_any_behind() || self.clock_steps.has_recent()) {
             self.record_removal(key.slot(), key.db(), key.bytes());
         }
@@ -149,13 +149,13 @@ impl Replication {
     /// If this node has a replica of the slot, the replica lacks an entry from then on. So its
     /// digest is not compared until the next full sync.
     pub fn record_eviction(&self, slot: u16, db: u16, key: &[u8]) {
-        if self.log(slot).lock().is_owner() {
+        if self.slot_state(slot).lock().is_owner() {
             return self.record_removal(slot, db, key);
         }
-        let mut log = self.log(slot).lock();
-        log.note(Event::Evicted);
-        if log.state().is_logged() {
-            self.log_effect(&log, slot, Effect::Remove { db, key });
+        let mut local = self.slot_state(slot).lock();
+        local.note(Event::Evicted);
+        if local.state().is_logged() {
+            self.log_effect(&local, slot, Effect::Remove { db, key });
         }
     }
 
@@ -174,19 +174,19 @@ impl Replication {
             }
             // The cache misses of 16,384 logs would take several milliseconds. The store has more
             // slots than a simulated cluster.
-            self.log(store.flushed_soon_after(slot) % SLOT_COUNT).prefetch();
-            let mut log = self.log(slot).lock();
+            self.slot_state(store.flushed_soon_after(slot) % SLOT_COUNT).prefetch();
+            let mut local = self.slot_state(slot).lock();
             // A replica with all records has no entry that its owner lacks, except expired ones.
-            if !log.is_owner() || is_empty && log.replicas.iter().all(Replica::has_all) {
+            if !local.is_owner() || is_empty && local.replicas.iter().all(Replica::has_all) {
                 return false;
             }
             // Otherwise the records under way are enough.
-            if !is_empty || !log.replicas.iter().all(Replica::is_following) {
-                self.suspend_in(&mut log, slot);
-                self.send_effect(&mut log, slot, Effect::Flush { db });
-                awaits_disk |= self.log_effect(&log, slot, Effect::Flush { db });
+            if !is_empty || !local.replicas.iter().all(Replica::is_following) {
+                self.suspend_in(&mut local, slot);
+                self.send_effect(&mut local, slot, Effect::Flush { db });
+                awaits_disk |= self.log_effect(&local, slot, Effect::Flush { db });
             }
-            if !log.replicas.is_empty() {
+            if !local.replicas.is_empty() {
                 replicated.insert(slot);
             }
             true
@@ -195,31 +195,31 @@ impl Replication {
     }
 
     fn record_removal(&self, slot: u16, db: u16, key: &[u8]) {
-        self.send_removal(&mut self.log(slot).lock(), slot, db, key);
+        self.send_removal(&mut self.slot_state(slot).lock(), slot, db, key);
     }
 
-    fn send_removal(&self, log: &mut SlotLog, slot: u16, db: u16, key: &[u8]) {
-        self.suspend_in(log, slot);
-        self.send_effect(log, slot, Effect::Remove { db, key });
-        if log.is_owner() {
-            self.log_effect(log, slot, Effect::Remove { db, key });
+    fn send_removal(&self, local: &mut SlotState, slot: u16, db: u16, key: &[u8]) {
+        self.suspend_in(local, slot);
+        self.send_effect(local, slot, Effect::Remove { db, key });
+        if local.is_owner() {
+            self.log_effect(local, slot, Effect::Remove { db, key });
         }
     }
 
     /// Gives an effect the slot's next sequence number, and sends it.
-    fn send_effect(&self, log: &mut SlotLog, slot: u16, effect: Effect<'_>) {
-        let sequence = log.next_sequence();
-        if !log.replicas.is_empty() {
+    fn send_effect(&self, local: &mut SlotState, slot: u16, effect: Effect<'_>) {
+        let sequence = local.next_sequence();
+        if !local.replicas.is_empty() {
             let mut record = Record::Effect { slot, sequence, effect }.encode();
-            self.backlog.keep_own(&mut log.last_effect, &record, &[]);
-            log.send(Shared::new(&mut record, 1), Delivery::Batched, |_| ());
+            self.backlog.keep_own(&mut local.last_effect, &record, &[]);
+            local.send(Shared::new(&mut record, 1), Delivery::Batched, |_| ());
         }
     }
 
     #[inline]
     fn send_record(
         &self,
-        log: &mut SlotLog,
+        local: &mut SlotState,
         slot: u16,
         record: &mut Vec<u8>,
         (large, values): (Option<Bytes>, &[Arc<OutgoingValue>]),
@@ -227,41 +227,42 @@ impl Replication {
     ) {
         let mut tickets = SmallVec::<Option<u64>, 4>::new();
         if values.is_empty() {
-            self.backlog.keep_own(&mut log.last_effect, record, large.as_deref().unwrap_or_default());
+            self.backlog.keep_own(&mut local.last_effect, record, large.as_deref().unwrap_or_default());
         }
         let parts = large.map_or_else(Vec::new, |large| vec![std::mem::take(record).into(), large]);
-        log.send(Shared::with_parts(parts, record, 1).after(values), Delivery::Batched, |ticket| tickets.push(ticket));
-        recorded.note(slot, log, tickets);
+        local
+            .send(Shared::with_parts(parts, record, 1).after(values), Delivery::Batched, |ticket| tickets.push(ticket));
+        recorded.note(slot, local, tickets);
     }
 
     /// Appends the slot's last effect to the append-only log. True if a reply must wait for the disk.
     #[inline]
-    fn log_effect(&self, log: &SlotLog, slot: u16, effect: Effect<'_>) -> bool {
+    fn log_effect(&self, local: &SlotState, slot: u16, effect: Effect<'_>) -> bool {
         let Some(aof) = self.aof() else { return false };
-        aof.append_records(&[&Record::Effect { slot, sequence: log.position.sequence, effect }], log.is_owner())
+        aof.append_records(&[&Record::Effect { slot, sequence: local.position.sequence, effect }], local.is_owner())
     }
 
     fn record_change(&self, keyspace: &mut Keyspace<'_>, change: &ChangedKey<'_>, recorded: &mut Recorded) {
-        let mut log = self.log(change.key.slot()).lock();
-        self.suspend_in(&mut log, change.key.slot());
-        self.send_change(keyspace, &mut log, change, self.aof(), recorded);
+        let mut local = self.slot_state(change.key.slot()).lock();
+        self.suspend_in(&mut local, change.key.slot());
+        self.send_change(keyspace, &mut local, change, self.aof(), recorded);
     }
 
     #[inline]
     fn send_change(
         &self,
         keyspace: &mut Keyspace<'_>,
-        log: &mut SlotLog,
+        local: &mut SlotState,
         change: &ChangedKey<'_>,
         aof: Option<&AppendOnlyLog>,
         recorded: &mut Recorded,
     ) {
         let key = &change.key;
-        if !log.is_owner() {
+        if !local.is_owner() {
             return;
         }
-        let sequence = log.next_sequence();
-        if log.replicas.is_empty() && aof.is_none() {
+        let sequence = local.next_sequence();
+        if local.replicas.is_empty() && aof.is_none() {
             return;
         }
         with_scratch(|record| {
@@ -270,13 +271,13 @@ impl Replication {
                 Rest::String(bytes) => Some(bytes),
                 Rest::Value => {
                     let values = Vec::from_iter(OutgoingValue::begin(keyspace, key));
-                    return self.publish(keyspace, log, (key.slot(), 1), (record, values), aof, recorded);
+                    return self.publish(keyspace, local, (key.slot(), 1), (record, values), aof, recorded);
                 }
             };
             recorded.awaits_disk |= aof.is_some_and(|aof| aof.append_encoded([&record[..]], large.as_ref()));
-            if !log.replicas.is_empty() {
+            if !local.replicas.is_empty() {
                 self.counts.recorded.fetch_add(1, Relaxed);
-                self.send_record(log, key.slot(), record, (large, &[]), recorded);
+                self.send_record(local, key.slot(), record, (large, &[]), recorded);
             }
         });
     }
@@ -285,29 +286,29 @@ impl Replication {
     fn publish(
         &self,
         keyspace: &mut Keyspace<'_>,
-        log: &mut SlotLog,
+        local: &mut SlotState,
         (slot, keys): (u16, usize),
         (record, values): (&mut Vec<u8>, HugeValues),
         aof: Option<&AppendOnlyLog>,
         recorded: &mut Recorded,
     ) {
         recorded.awaits_disk |= aof.is_some_and(|aof| aof.append_own(keyspace, [&record[..]], !values.is_empty()));
-        if !log.replicas.is_empty() {
+        if !local.replicas.is_empty() {
             self.counts.recorded.fetch_add(keys as u64, Relaxed);
-            self.send_record(log, slot, record, (None, &values), recorded);
+            self.send_record(local, slot, record, (None, &values), recorded);
         }
     }
 
     /// Sends several changes of one slot in one record.
     fn record_together(&self, keyspace: &mut Keyspace<'_>, changes: &[ChangedKey<'_>], recorded: &mut Recorded) {
         let slot = changes[0].key.slot();
-        let mut log = self.log(slot).lock();
-        if !log.is_owner() {
+        let mut local = self.slot_state(slot).lock();
+        if !local.is_owner() {
             return;
         }
-        self.suspend_in(&mut log, slot);
-        let sequence = log.next_sequence();
-        if log.replicas.is_empty() && self.aof().is_none() {
+        self.suspend_in(&mut local, slot);
+        let sequence = local.next_sequence();
+        if local.replicas.is_empty() && self.aof().is_none() {
             return;
         }
         let mut record = Vec::new();
@@ -317,7 +318,7 @@ impl Replication {
             record.clear();
             write_removals(changes, sequence, &mut record);
         }
-        self.publish(keyspace, &mut log, (slot, changes.len()), (&mut record, values), self.aof(), recorded);
+        self.publish(keyspace, &mut local, (slot, changes.len()), (&mut record, values), self.aof(), recorded);
     }
 }
 

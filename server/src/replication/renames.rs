@@ -84,9 +84,10 @@ impl Replication {
         effects: &[Record<'_>],
     ) -> bool {
         let is_next = |record: &Record<'_>| {
-            let log = self.log(record.slot()).lock();
-            let is_following = log.state().takes(stream) && log.state().is_advancing();
-            is_following && matches!(record, Record::Effect { sequence, .. } if *sequence == log.position.sequence + 1)
+            let local = self.slot_state(record.slot()).lock();
+            let is_following = local.state().takes(stream) && local.state().is_advancing();
+            is_following
+                && matches!(record, Record::Effect { sequence, .. } if *sequence == local.position.sequence + 1)
         };
         let is_renamed = |record: &&Record<'_>| renames.iter().flat_map(Rename::slots).any(|it| it == record.slot());
         let mut has_source = |(at, Rename { from, .. }): (usize, &Rename<'_>)| {

@@ -24,7 +24,7 @@ use super::outbox::FRAME;
 use super::pacing::Pacing;
 use super::read_leases::{LeaseHolder, ReplicaReads};
 use super::replica_state::{ApplyError, Event};
-use super::slot_log::SlotLog;
+use super::slot_state::SlotState;
 use super::{EffectStream, Host, Replication};
 use crate::base::stall;
 
@@ -304,35 +304,35 @@ impl Replication {
         if !source.is_latest() {
             return Err(PeerStreamError::Superseded);
         }
-        let has_other_owner = |record: &Record<'_>| self.log(record.slot()).lock().has_other_owner(from);
+        let has_other_owner = |record: &Record<'_>| self.slot_state(record.slot()).lock().has_other_owner(from);
         let (renames, has_values) = (record.renames(), !arrived.is_empty());
         let is_refused = records.len() > 1 && records.iter().any(has_other_owner)
             || !renames.is_empty() && !self.apply_renames(&mut keyspace, stream, renames, records);
         let (mut replies, mut logged) = (SmallVec::new(), SmallVec::<_, 4>::new());
         for (record, encoded) in records.iter().zip(record.encoded_parts(bytes)) {
-            let (slot, mut log) = (record.slot(), self.log(record.slot()).lock());
-            let (before, is_catching_up) = (log.position, log.state().is_catching_up_by(stream));
+            let (slot, mut local) = (record.slot(), self.slot_state(record.slot()).lock());
+            let (before, is_catching_up) = (local.position, local.state().is_catching_up_by(stream));
             let done = if !is_refused {
-                self.apply_to_slot(host, &mut keyspace, &mut log, source, (record, bytes), &mut arrived)
-            } else if log.has_other_owner(from) {
-                log.apply(&mut keyspace, slot, Event::Refused { stream }).map(drop)
+                self.apply_to_slot(host, &mut keyspace, &mut local, source, (record, bytes), &mut arrived)
+            } else if local.has_other_owner(from) {
+                local.apply(&mut keyspace, slot, Event::Refused { stream }).map(drop)
             } else {
                 // If the sender still owns this slot, the replica needs a full sync, because it skips
                 // a change.
-                log.apply(&mut keyspace, slot, Event::Mismatch { stream }).map(drop)
+                local.apply(&mut keyspace, slot, Event::Mismatch { stream }).map(drop)
             };
             match record {
                 Record::Effect { effect, .. } if done.is_ok() => {
                     // A partial sync has neither pieces nor other slots.
-                    if log.state().is_advancing() && !has_values && renames.iter().all(|it| it.to.slot != slot) {
-                        self.backlog.keep_applied(lane, &mut log.last_effect, encoded);
+                    if local.state().is_advancing() && !has_values && renames.iter().all(|it| it.to.slot != slot) {
+                        self.backlog.keep_applied(lane, &mut local.last_effect, encoded);
                     }
                     self.count_writes(host, slot, effect);
                 }
                 Record::Digest { .. } | Record::ReplicaIncomplete { .. } if done.is_ok() => {}
                 _ => self.readable.forget(slot),
             }
-            if self.aof().is_some() && self.update_aof(&keyspace, &mut log, record, &done, before) {
+            if self.aof().is_some() && self.update_aof(&keyspace, &mut local, record, &done, before) {
                 logged.push(record);
             }
             let failure = match done {
@@ -341,7 +341,7 @@ impl Replication {
                 Err(ApplyError::Reported) => continue,
                 Err(ApplyError::Diverged) => Some(ReplicaReply::Diverged { slot }),
                 Err(ApplyError::Behind) => {
-                    let lag = Lag { position: log.position, is_restored: log.state().is_restored() };
+                    let lag = Lag { position: local.position, is_restored: local.state().is_restored() };
                     Some(ReplicaReply::Behind { slot, record: number, lag })
                 }
                 Err(ApplyError::Refused) => Some(ReplicaReply::Refused { slot, record: number }),
@@ -370,22 +370,22 @@ impl Replication {
     fn update_aof(
         &self,
         keyspace: &Keyspace<'_>,
-        log: &mut SlotLog,
+        local: &mut SlotState,
         record: &Record<'_>,
         done: &Result<(), ApplyError>,
         before: Position,
     ) -> bool {
-        let (slot, is_following) = (record.slot(), log.state().is_advancing());
+        let (slot, is_following) = (record.slot(), local.state().is_advancing());
         match (record, done) {
             (_, Err(ApplyError::Diverged | ApplyError::Malformed)) | (Record::Begin { .. }, Ok(())) => {
-                self.stop_logging(log, slot);
+                self.stop_logging(local, slot);
             }
-            (_, Err(ApplyError::Behind)) => self.log_completeness(log, slot),
-            (Record::Follow { .. }, Ok(())) if log.state().is_logged() && log.position == before => {
-                self.log_completeness(log, slot);
+            (_, Err(ApplyError::Behind)) => self.log_completeness(local, slot),
+            (Record::Follow { .. }, Ok(())) if local.state().is_logged() && local.position == before => {
+                self.log_completeness(local, slot);
             }
-            (Record::Follow { .. } | Record::End { .. }, Ok(())) => self.log_position(keyspace, log, slot),
-            (Record::Effect { .. }, Ok(())) if is_following && log.state().is_logged() => return true,
+            (Record::Follow { .. } | Record::End { .. }, Ok(())) => self.log_position(keyspace, local, slot),
+            (Record::Effect { .. }, Ok(())) if is_following && local.state().is_logged() => return true,
             (Record::Effect { .. }, Ok(())) if is_following => self.aof().into_iter().for_each(|aof| aof.leave_out()),
             _ => {}
         }

@@ -15,20 +15,21 @@ impl Replication {
     /// The position of the slot's data. The default if the data is incomplete, or a mix of two
     /// positions during a full sync.
     pub fn exact_position(&self, slot: u16) -> Position {
-        let log = self.log(slot).lock();
-        if log.state().content() == Content::Mixed { Position::default() } else { log.position }
+        let local = self.slot_state(slot).lock();
+        if local.state().content() == Content::Mixed { Position::default() } else { local.position }
     }
 
     /// True if this node's replica may lack the slot's part of a transaction that other slots have.
     pub fn is_behind(&self, slot: u16) -> bool {
-        self.log(slot).lock().state().is_behind()
+        self.slot_state(slot).lock().state().is_behind()
     }
 
     /// Empties a slot without an owner, so that a snapshot at position `saved` can fill it. Returns
     /// false if the slot has an owner, or this node's data is at least as new.
     pub fn begin_restore(&self, keyspace: &mut Keyspace<'_>, slot: u16, saved: Position) -> bool {
-        let mut log = self.log(slot).lock();
-        let is_wanted = saved > log.position && log.apply(keyspace, slot, Event::RestoreBegan) == Ok(Entries::Discard);
+        let mut local = self.slot_state(slot).lock();
+        let is_wanted =
+            saved > local.position && local.apply(keyspace, slot, Event::RestoreBegan) == Ok(Entries::Discard);
         if is_wanted {
             self.maybe_unsettled.lock().insert(slot);
         }
@@ -49,18 +50,18 @@ impl Replication {
 
     /// False once this node owns the slot, or has given the restored data up. Call it under the lock of the slot's shard.
     pub fn is_being_restored(&self, slot: u16) -> bool {
-        self.log(slot).lock().state().is_restored()
+        self.slot_state(slot).lock().state().is_restored()
     }
 
     /// Gives a restored slot its position, or empties it if the snapshot was damaged. `is_logged` is true if
     /// the append-only log can continue from the restored data.
     pub fn end_restore(&self, keyspace: &mut Keyspace<'_>, slot: u16, saved: Option<Position>, is_logged: bool) {
-        let mut log = self.log(slot).lock();
+        let mut local = self.slot_state(slot).lock();
         match saved {
-            _ if !log.state().is_restored() => {}
+            _ if !local.state().is_restored() => {}
             Some(position) => {
-                log.note(Event::RestoreEnded { is_logged });
-                log.position = position;
+                local.note(Event::RestoreEnded { is_logged });
+                local.position = position;
             }
             None => keyspace.forget_slot(slot),
         }

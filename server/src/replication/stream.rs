@@ -192,17 +192,17 @@ impl Replication {
             ReplicaReply::Clock { now } => self.clocks.note(peer.number, now, host.now()),
             ReplicaReply::Renew => self.renew(host, lease),
             ReplicaReply::Diverged { slot } => {
-                if let Some(replica) = self.log(slot).lock().replica(peer.number) {
+                if let Some(replica) = self.slot_state(slot).lock().replica(peer.number) {
                     replica.request_sync(slot);
                 }
             }
             ReplicaReply::Behind { slot, record, lag } => {
-                if let Some(replica) = self.log(slot).lock().replica(peer.number) {
+                if let Some(replica) = self.slot_state(slot).lock().replica(peer.number) {
                     replica.request_catch_up(slot, base.saturating_add(record), lag);
                 }
             }
             ReplicaReply::Refused { slot, record } => {
-                if let Some(replica) = self.log(slot).lock().replica(peer.number) {
+                if let Some(replica) = self.slot_state(slot).lock().replica(peer.number) {
                     replica.refuse(base.saturating_add(record));
                     self.maybe_unsettled.lock().insert(slot);
                 }
@@ -215,7 +215,7 @@ impl Replication {
     fn restart(&self, peer: &Peer) {
         peer.restart();
         for slot in 0..forebay_cluster::SLOT_COUNT {
-            self.log(slot).lock().reattach(slot, peer.number);
+            self.slot_state(slot).lock().reattach(slot, peer.number);
         }
     }
 }

@@ -101,8 +101,8 @@ fn a_constantly_written_slot_needs_one_full_sync() {
         cluster.nodes.iter().for_each(|node| node.apply_state(&cluster.state));
         cluster.link();
         let sending = |owner: &Node| {
-            let log = owner.replication.log(slot_of(tag.as_bytes())).lock();
-            log.replicas.iter().any(|replica| matches!(replica.stage, slot_log::Stage::Syncing { .. }))
+            let local = owner.replication.slot_state(slot_of(tag.as_bytes())).lock();
+            local.replicas.iter().any(|replica| matches!(replica.stage, slot_state::Stage::Syncing { .. }))
         };
         let mut written_meanwhile = 0;
         while owner.replication.complete().iter().all(|(_, slots)| slots.len() < usize::from(SLOT_COUNT)) {
@@ -148,7 +148,7 @@ fn a_slot_that_is_missing_at_the_peer_does_not_block_others() {
         let to = cluster.other(slot).number;
         let all: forebay_cluster::state::SlotSet = (0..SLOT_COUNT).filter(|slot| owner.owns(*slot)).collect();
         assert!(owner.replication.held_by(&all, to) == all && owner.replication.drained(&all, to).await == all);
-        owner.replication.log(slot).lock().replica(to).unwrap().refuse(u64::MAX);
+        owner.replication.slot_state(slot).lock().replica(to).unwrap().refuse(u64::MAX);
         let mut rest = all.clone();
         rest.remove(slot);
         assert!(owner.replication.held_by(&all, to) == rest && owner.replication.drained(&all, to).await == rest);
@@ -291,7 +291,7 @@ fn a_replica_that_refused_a_slot_is_offered_it_again() {
         cluster.settle(&slots()).await;
         let owner = cluster.owner(slot);
         let replica = cluster.other(slot);
-        owner.replication.log(slot).lock().replica(replica.number).unwrap().refuse(u64::MAX);
+        owner.replication.slot_state(slot).lock().replica(replica.number).unwrap().refuse(u64::MAX);
         owner.execute(0, &[b"set", b"{a}1", b"v"]);
         yield_times(3_000).await;
         assert_ne!(owner.digest(slot), replica.digest(slot), "the write was sent to a replica that refused the slot");
@@ -362,7 +362,7 @@ fn large_strings_reach_replicas_by_effects_and_by_full_syncs() {
         cluster.cut(link);
         yield_times(3_000).await;
         write(&owner, "sync");
-        owner.replication.log(slot).lock().replica(replica.number).unwrap().request_sync(slot);
+        owner.replication.slot_state(slot).lock().replica(replica.number).unwrap().request_sync(slot);
         cluster.settle(&slots()).await;
         let mut keyspace = replica.store.lock(slot, START);
         for (round, number) in

@@ -14,7 +14,7 @@ use crate::replication::ack::RECHECK_INTERVAL;
 use crate::replication::effect::{Record, ReplicaReply};
 use crate::replication::outbox::Shared;
 use crate::replication::peer::Peer;
-use crate::replication::slot_log::Replica;
+use crate::replication::slot_state::Replica;
 
 /// The most requests that a replica remembers while its disk is slow. A further one replaces the last.
 const MAX_AWAITED: usize = 64;
@@ -66,7 +66,7 @@ impl DiskAcks {
         };
         if is_requested {
             let ticket = aof.buffer.lock().ticket(true);
-            aof.request_sync(ticket);
+            aof.request_fsync(ticket);
             self.awaited.truncate(MAX_AWAITED - 1);
             self.awaited.push_back((records, ticket));
         }
@@ -84,7 +84,7 @@ impl Replication {
     }
 
     /// Asks the peer to sync, unless an earlier request covers the record `ticket`.
-    pub(in crate::replication) fn request_sync(&self, peer: &Peer, ticket: u64) {
+    pub(in crate::replication) fn request_fsync(&self, peer: &Peer, ticket: u64) {
         if self.may_have_log(peer) && peer.disk.requested.load(Relaxed) < ticket {
             peer.disk.requested.fetch_max(peer.outbox.pushed(), Relaxed);
             let mut record = Record::Sync.encode();
@@ -98,7 +98,7 @@ impl Replication {
     }
 
     pub(in crate::replication) fn peer_has_synced(&self, peer: &Peer, record: u64) -> bool {
-        self.request_sync(peer, record);
+        self.request_fsync(peer, record);
         peer.disk.synced.load(Acquire) >= record
     }
 

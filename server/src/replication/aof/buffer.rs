@@ -239,7 +239,7 @@ impl Buffer {
     }
 
     /// Returns true if the request is new.
-    pub(super) fn request_sync(&mut self, ticket: LogTicket) -> bool {
+    pub(super) fn request_fsync(&mut self, ticket: LogTicket) -> bool {
         let is_new = ticket.appended > self.requested;
         self.requested = self.requested.max(ticket.appended);
         self.waiting += usize::from(is_new);
@@ -400,7 +400,7 @@ mod tests {
         let mut buffer = running();
         let request = |buffer: &mut Buffer| {
             let ticket = append(buffer, 10, true);
-            buffer.request_sync(ticket);
+            buffer.request_fsync(ticket);
             buffer.expects_requests()
         };
         assert_eq!([request(&mut buffer), request(&mut buffer)], [false, false]);
@@ -441,7 +441,7 @@ mod tests {
         let mut buffer = running();
         buffer.set_incomplete(7, true);
         let ticket = append(&mut buffer, 10, false);
-        buffer.request_sync(ticket);
+        buffer.request_fsync(ticket);
         assert_eq!(sync(&mut buffer), [false]);
         assert!(!buffer.is_durable(ticket) && !buffer.is_sync_awaited());
         assert!(buffer.set_incomplete(7, false) && buffer.is_sync_awaited());

@@ -21,7 +21,7 @@ use crate::base::guards::Guard;
 use crate::replication::Replication;
 use crate::replication::effect::{Effect, LENGTH, Record, Rename, Writer};
 use crate::replication::replica_state::{Event, SlotRole};
-use crate::replication::slot_log::SlotLog;
+use crate::replication::slot_state::SlotState;
 
 /// A larger buffer for records is freed after use. In bytes.
 const KEPT_SCRATCH: usize = 64 << 10;
@@ -48,9 +48,9 @@ impl Replication {
         let aof = self.aof()?;
         let (mut marks, mut added) = (Vec::new(), Vec::new());
         for slot in 0..SLOT_COUNT {
-            let mut log = self.log(slot).lock();
-            let was_logged = log.state().is_logged();
-            log.note(Event::Logged(is_saved(slot)));
+            let mut local = self.slot_state(slot).lock();
+            let was_logged = local.state().is_logged();
+            local.note(Event::Logged(is_saved(slot)));
             if is_saved(slot) && !was_logged {
                 // If this snapshot fails, the former one must not get the slot's next changes.
                 Record::ReplicaIncomplete { slot }.write(&mut marks);
@@ -81,45 +81,49 @@ impl Replication {
     pub(in crate::replication) fn log_role(
         &self,
         keyspace: &Keyspace<'_>,
-        log: &mut SlotLog,
+        local: &mut SlotState,
         slot: u16,
         before: SlotRole,
     ) {
         let Some(aof) = self.aof() else { return };
-        match (before, log.role()) {
+        match (before, local.role()) {
             (SlotRole::Owner { since: former }, SlotRole::Owner { since }) if former == since => {}
             (_, SlotRole::Owner { .. }) => {
                 aof.update(|buffer| buffer.note_promotion());
-                self.log_position(keyspace, log, slot);
+                self.log_position(keyspace, local, slot);
             }
-            (_, SlotRole::Replica { .. }) => self.log_completeness(log, slot),
+            (_, SlotRole::Replica { .. }) => self.log_completeness(local, slot),
             (_, SlotRole::Away) => self.set_incomplete(aof, slot, false),
         }
     }
 
     /// Logs the slot's position, with all its entries if the log lacks changes of the slot.
-    pub(in crate::replication) fn log_position(&self, keyspace: &Keyspace<'_>, log: &mut SlotLog, slot: u16) {
-        let (Some(aof), position, is_own) = (self.aof(), log.position, log.is_owner()) else { return };
-        if log.state().is_logged() {
+    pub(in crate::replication) fn log_position(&self, keyspace: &Keyspace<'_>, local: &mut SlotState, slot: u16) {
+        let (Some(aof), position, is_own) = (self.aof(), local.position, local.is_owner()) else { return };
+        if local.state().is_logged() {
             let mut record = Record::End { slot, position }.encode();
             aof.append(&mut record, None, is_own);
         } else if let Some(mut records) = aof.copy_of_slot(keyspace, slot, position) {
             aof.buffer.lock().appended_slots.insert(slot);
             aof.append(&mut records, None, is_own);
-            log.note(Event::Logged(true));
+            local.note(Event::Logged(true));
         } else if is_own {
             aof.note_gap();
         } else {
             aof.leave_out();
         }
-        self.log_completeness(log, slot);
+        self.log_completeness(local, slot);
     }
 
     /// Tells the log whether a replica is complete in it. During a partial sync it is not, because other slots
     /// may have later parts of a transaction.
-    pub(in crate::replication) fn log_completeness(&self, log: &SlotLog, slot: u16) {
+    pub(in crate::replication) fn log_completeness(&self, local: &SlotState, slot: u16) {
         if let Some(aof) = self.aof() {
-            self.set_incomplete(aof, slot, !log.is_owner() && (!log.state().is_logged() || log.state().is_behind()));
+            self.set_incomplete(
+                aof,
+                slot,
+                !local.is_owner() && (!local.state().is_logged() || local.state().is_behind()),
+            );
         }
     }
 
@@ -129,9 +133,9 @@ impl Replication {
     }
 
     /// Notes that a replica needs a full sync. The log keeps the former content until that has ended.
-    pub(in crate::replication) fn stop_logging(&self, log: &mut SlotLog, slot: u16) {
-        if let Some(aof) = self.aof().filter(|_| matches!(log.role(), SlotRole::Replica { .. })) {
-            log.note(Event::Logged(false));
+    pub(in crate::replication) fn stop_logging(&self, local: &mut SlotState, slot: u16) {
+        if let Some(aof) = self.aof().filter(|_| matches!(local.role(), SlotRole::Replica { .. })) {
+            local.note(Event::Logged(false));
             self.set_incomplete(aof, slot, true);
         }
     }

@@ -13,7 +13,7 @@ use super::{MAX_LEASE, PendingRevocations, ReadLease};
 use crate::base::guards::Guard;
 use crate::base::slot_array::SlotArray;
 use crate::replication::effect::{LeaseTerms, Record};
-use crate::replication::slot_log::SlotLog;
+use crate::replication::slot_state::SlotState;
 use crate::replication::{Host, Replication};
 
 /// The read leases that this node has granted.
@@ -73,13 +73,13 @@ impl Replication {
     /// Suspends a slot at the replicas that answer its reads, until it is
     /// [settled](Host::is_settled).
     pub fn suspend(&self, slot: u16) {
-        self.suspend_in(&mut self.log(slot).lock(), slot);
+        self.suspend_in(&mut self.slot_state(slot).lock(), slot);
     }
 
     /// Call this before a change of the slot is sent, under the lock of the slot's shard.
     #[inline]
-    pub(in crate::replication) fn suspend_in(&self, log: &mut SlotLog, slot: u16) {
-        let Some(SlotReaders { readers, pending }) = log.readers.as_deref_mut() else { return };
+    pub(in crate::replication) fn suspend_in(&self, local: &mut SlotState, slot: u16) {
+        let Some(SlotReaders { readers, pending }) = local.readers.as_deref_mut() else { return };
         for reader in readers.iter_mut().filter(|reader| reader.is_resumed) {
             reader.is_resumed = false;
             self.granted.set_pending(slot, true);
@@ -96,9 +96,9 @@ impl Replication {
 
     /// Adds the revocations that must be over before a client learns the slot's present state.
     pub fn add_revocations(&self, slot: u16, to: &mut PendingRevocations) {
-        let mut log = self.log(slot).lock();
-        self.prune(&mut log, slot);
-        if let Some(readers) = &log.readers {
+        let mut local = self.slot_state(slot).lock();
+        self.prune(&mut local, slot);
+        if let Some(readers) = &local.readers {
             to.absorb(&readers.pending);
         }
     }
@@ -129,33 +129,33 @@ impl Replication {
     /// it after the run's changes were recorded, under the same locks. `is_settled` is as for
     /// [`Host::is_settled`].
     pub fn order_change(&self, slot: u16, earlier: &PendingRevocations, is_settled: bool) {
-        let mut log = self.log(slot).lock();
+        let mut local = self.slot_state(slot).lock();
         if self.guards.has(Guard::WriteOrder) {
-            log.readers.get_or_insert_default().pending.inherit(slot, earlier);
+            local.readers.get_or_insert_default().pending.inherit(slot, earlier);
         }
-        self.resume(&mut log, slot, is_settled);
+        self.resume(&mut local, slot, is_settled);
     }
 
     /// Lets the lease's replica answer the reads of a slot, as soon as that is safe.
     pub(in crate::replication) fn add_reader_of(&self, host: &dyn Host, lease: &Arc<ReadLease>, slot: u16) {
         let _shard = host.store().lock(slot, host.now());
-        let mut log = self.log(slot).lock();
-        if log.is_owner() {
-            let readers = &mut log.readers.get_or_insert_default().readers;
+        let mut local = self.slot_state(slot).lock();
+        if local.is_owner() {
+            let readers = &mut local.readers.get_or_insert_default().readers;
             if !readers.iter().any(|reader| Arc::ptr_eq(&reader.lease, lease)) {
                 readers.push(Reader { lease: Arc::clone(lease), is_resumed: false });
             }
-            self.resume(&mut log, slot, host.is_settled(slot));
+            self.resume(&mut local, slot, host.is_settled(slot));
         }
     }
 
     /// Notes that the lease's replica has stopped answering the reads of a slot.
     pub(in crate::replication) fn remove_reader_of(&self, lease: &Arc<ReadLease>, slot: u16) {
-        let mut log = self.log(slot).lock();
-        if let Some(SlotReaders { readers, .. }) = log.readers.as_deref_mut() {
+        let mut local = self.slot_state(slot).lock();
+        if let Some(SlotReaders { readers, .. }) = local.readers.as_deref_mut() {
             readers.retain(|reader| !Arc::ptr_eq(&reader.lease, lease));
         }
-        self.prune(&mut log, slot);
+        self.prune(&mut local, slot);
     }
 
     /// Answers a renewal.
@@ -182,41 +182,41 @@ impl Replication {
             // The lock keeps a `Resume` from getting between a revocation and its change. Nothing
             // expires without a lookup, so the time does not matter.
             let _shard = host.store().lock(slot, 0);
-            self.resume(&mut self.log(slot).lock(), slot, host.is_settled(slot));
+            self.resume(&mut self.slot_state(slot).lock(), slot, host.is_settled(slot));
         }
     }
 
     fn is_resumed_everywhere(&self, slot: u16) -> bool {
-        let mut log = self.log(slot).lock();
-        self.prune(&mut log, slot);
-        log.readers.as_ref().is_none_or(|all| all.readers.iter().all(|reader| reader.is_resumed))
+        let mut local = self.slot_state(slot).lock();
+        self.prune(&mut local, slot);
+        local.readers.as_ref().is_none_or(|all| all.readers.iter().all(|reader| reader.is_resumed))
     }
 
     /// Resumes the slot at each replica that may show its present state. Call it under the lock of
     /// the slot's shard.
-    fn resume(&self, log: &mut SlotLog, slot: u16, is_settled: bool) {
-        self.prune(log, slot);
-        let Some(mut all) = log.readers.take() else { return };
+    fn resume(&self, local: &mut SlotState, slot: u16, is_settled: bool) {
+        self.prune(local, slot);
+        let Some(mut all) = local.readers.take() else { return };
         let SlotReaders { readers, pending } = &mut *all;
         let is_guarded = self.guards.has(Guard::Resumes);
         for Reader { lease, is_resumed } in readers.iter_mut().filter(|reader| !reader.is_resumed) {
             let is_last = !is_guarded || pending.are_only_of(lease);
-            let is_safe = is_settled && is_last && log.is_readable_at(lease.holder(), self.needed_replicas());
+            let is_safe = is_settled && is_last && local.is_readable_at(lease.holder(), self.needed_replicas());
             *is_resumed = is_safe && lease.lasts() && lease.push(&Record::Resume { slot }).is_some();
             if !*is_resumed {
                 lease.postpone(slot);
             }
         }
-        log.readers = Some(all);
+        local.readers = Some(all);
     }
 
     /// Forgets the revocations that are over, and the readers that will never answer again.
-    fn prune(&self, log: &mut SlotLog, slot: u16) {
-        if let Some(SlotReaders { readers, pending }) = log.readers.as_deref_mut() {
+    fn prune(&self, local: &mut SlotState, slot: u16) {
+        if let Some(SlotReaders { readers, pending }) = local.readers.as_deref_mut() {
             pending.prune();
             readers.retain(|Reader { lease, is_resumed }| !lease.is_closed() || *is_resumed && lease.lasts());
         }
-        self.granted.set_pending(slot, log.readers.as_ref().is_some_and(|all| !all.pending.is_empty()));
-        log.readers.take_if(|all| all.readers.is_empty() && all.pending.is_empty());
+        self.granted.set_pending(slot, local.readers.as_ref().is_some_and(|all| !all.pending.is_empty()));
+        local.readers.take_if(|all| all.readers.is_empty() && all.pending.is_empty());
     }
 }

@@ -119,8 +119,8 @@ impl<'r> LeaseHolder<'r> {
 
     /// False unless the replica is complete, and follows this stream.
     fn claim(&self, slot: u16) -> bool {
-        let log = self.replication.log(slot).lock();
-        let is_following = log.state().is_advancing() && log.state().takes(self.stream);
+        let local = self.replication.slot_state(slot).lock();
+        let is_following = local.state().is_advancing() && local.state().takes(self.stream);
         if is_following {
             self.slots().claim(slot, self.stream);
         }

@@ -315,7 +315,7 @@ fn replicas_are_counted_for_each_slot() {
         assert_eq!(up_to_date().await, 2);
         let replicas = cluster.state.slot(slot).replicas.to_vec();
         for (number, left) in replicas.into_iter().filter(|number| *number != owner.number).zip([1, 0]) {
-            owner.replication.log(slot).lock().replica(number).unwrap().refuse(u64::MAX);
+            owner.replication.slot_state(slot).lock().replica(number).unwrap().refuse(u64::MAX);
             assert_eq!(up_to_date().await, left);
         }
     });
@@ -332,11 +332,11 @@ fn a_write_to_several_slots_needs_each_of_them_acknowledged() {
         let peer = cluster.other(first).number;
         let seen = |slot, ticket| {
             let mut recorded = Recorded::default();
-            recorded.note(slot, &owner.replication.log(slot).lock(), [ticket]);
+            recorded.note(slot, &owner.replication.slot_state(slot).lock(), [ticket]);
             recorded
         };
         let mut recorded = seen(first, None);
-        owner.replication.log(first).lock().replica(peer).unwrap().refuse(u64::MAX);
+        owner.replication.slot_state(first).lock().replica(peer).unwrap().refuse(u64::MAX);
         recorded.absorb(&seen(second, Some(0)));
         assert_eq!(
             owner.replication.replicas_with(&recorded),

@@ -68,9 +68,9 @@ impl Scene {
         });
         assert!(!loaded.is_empty());
         loaded.iter().for_each(|key| self.remove_unrecorded(node, key));
-        let mut log = node.replication.log(self.slot).lock();
-        let (owner, since, content) = (self.owner.number, log.position.epoch, log.state().content());
-        log.set_state(ReplicaState::Restored { owner, since, content, reported: NO_STREAM });
+        let mut local = node.replication.slot_state(self.slot).lock();
+        let (owner, since, content) = (self.owner.number, local.position.epoch, local.state().content());
+        local.set_state(ReplicaState::Restored { owner, since, content, reported: NO_STREAM });
     }
 }
 
@@ -112,7 +112,7 @@ fn a_replica_with_a_change_that_the_new_owner_never_had_gets_a_full_sync() {
         scene.cluster.nodes.iter().for_each(|node| node.apply_state(&scene.cluster.state));
         let (owner, ahead) = (scene.cluster.owner(scene.slot), scene.cluster.other(scene.slot));
         scene.remove_unrecorded(&ahead, b"{a}written");
-        ahead.replication.log(scene.slot).lock().position.sequence += 1;
+        ahead.replication.slot_state(scene.slot).lock().position.sequence += 1;
         owner.execute(0, &[b"set", b"{a}first", b"v"]);
         owner.execute(0, &[b"set", b"{a}second", b"v"]);
         assert_eq!(scene.syncs_until_settled(&owner).await, (0, 1));
@@ -205,12 +205,12 @@ fn data_that_waits_for_a_partial_sync_counts_as_lacking_the_owners_writes() {
         // As in a new process, which cannot tell that it was declared down.
         *replica.replication.incarnation.lock() = None;
         let data = RestoredData::Loaded(Marks::default());
-        replica.replication.log(slot).lock().set_state(ReplicaState::Kept { data, reported: NO_STREAM });
+        replica.replication.slot_state(slot).lock().set_state(ReplicaState::Kept { data, reported: NO_STREAM });
         replica.apply_state(&scene.cluster.state);
         assert!(replica.replication.is_being_restored(slot), "the data is kept");
-        assert_eq!(replica.replication.log(slot).lock().state().missed(), Some(Missed::Writes));
+        assert_eq!(replica.replication.slot_state(slot).lock().state().missed(), Some(Missed::Writes));
         scene.cluster.settle(&[slot]).await;
-        assert_eq!(replica.replication.log(slot).lock().state().missed(), None);
+        assert_eq!(replica.replication.slot_state(slot).lock().state().missed(), None);
     });
 }
 
@@ -253,7 +253,7 @@ fn a_late_prompt_replica_is_replaced_by_the_other() {
     run(async {
         let mut scene = Scene::new(8).await;
         let (replication, slot) = (Arc::clone(&scene.owner.replication), scene.slot);
-        let prompt = || replication.log(slot).lock().prompt_replica().unwrap();
+        let prompt = || replication.slot_state(slot).lock().prompt_replica().unwrap();
         let first = prompt();
         scene.cluster.cut((scene.owner.number, first));
         let recorded = scene.owner.execute(0, &[b"set", b"{a}key", b"v"]);

@@ -154,7 +154,7 @@ fn keys_that_commands_create_during_a_full_sync_reach_the_replicas() {
         scene.cluster.settle(&slots()).await;
         scene.make_replicas_diverge();
         let is_syncing = |scene: &Scene| {
-            scene.replicas.iter().any(|replica| replica.replication.log(scene.slot).lock().resync.is_some())
+            scene.replicas.iter().any(|replica| replica.replication.slot_state(scene.slot).lock().resync.is_some())
         };
         while !is_syncing(&scene) {
             yield_times(1).await;
@@ -187,8 +187,8 @@ fn a_flush_during_a_full_sync_does_not_cause_another_one() {
             let before = scene.owner.replication.counts().slots_sent.load(Relaxed);
             scene.make_replicas_diverge();
             let has_skipped = || {
-                let log = replica.replication.log(slot).lock();
-                log.resync.as_ref().is_some_and(|resync| !resync.is_complete())
+                let local = replica.replication.slot_state(slot).lock();
+                local.resync.as_ref().is_some_and(|resync| !resync.is_complete())
             };
             while !has_skipped() {
                 scene.write_by_command();
@@ -211,7 +211,7 @@ fn a_replica_promoted_during_a_full_sync_sends_the_slot_to_all() {
         (0..60).for_each(|_| scene.write(b"v"));
         scene.cluster.settle(&slots()).await;
         scene.make_replicas_diverge();
-        while !scene.replicas.iter().all(|replica| replica.replication.log(scene.slot).lock().resync.is_some()) {
+        while !scene.replicas.iter().all(|replica| replica.replication.slot_state(scene.slot).lock().resync.is_some()) {
             yield_times(1).await;
         }
         scene.mark_held();
@@ -234,7 +234,7 @@ fn a_load_while_a_replica_is_far_behind_causes_no_full_sync() {
         owner.execute(0, &[b"set", b"{a}large", b"v"]);
         let key = owner.store.key(0, slot, b"{a}filled");
         let mut keyspace = owner.store.lock(slot, START);
-        assert!(owner.replication.log(slot).lock().is_pressed());
+        assert!(owner.replication.slot_state(slot).lock().is_pressed());
         let fence = keyspace.begin_load(&key);
         keyspace.fill(&key, Some(FillValue::String(b"v")), Fill { filled_at: START, ..Fill::default() }, &fence);
         owner.replication.record_fill(&mut keyspace, &key, true);
@@ -253,7 +253,7 @@ fn a_load_while_a_replica_is_far_behind_causes_no_full_sync() {
         assert_eq!((repaired(&scene), scene.has(&owner, b"{a}filled")), (0, true));
         // After a full sync of one replica, this replica alone gets digests again.
         let replica = Arc::clone(&scene.replicas[0]);
-        owner.replication.log(slot).lock().replica(replica.number).unwrap().request_sync(slot);
+        owner.replication.slot_state(slot).lock().replica(replica.number).unwrap().request_sync(slot);
         while !scene.has(&replica, b"{a}filled") {
             yield_times(1).await;
         }

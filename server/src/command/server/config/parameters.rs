@@ -411,7 +411,7 @@ fn appendonly(node: &Node) -> String {
 fn set_appendfsync(node: &Node, value: &Value) {
     let chosen = Fsync::ALL.into_iter().find(|fsync| fsync.as_str() == value.to_string());
     node.settings.log.fsync.store(chosen.unwrap_or(Fsync::EverySecond));
-    node.snapshots.active_log().into_iter().for_each(|log| log.request_sync(log.ticket()));
+    node.snapshots.active_log().into_iter().for_each(|log| log.request_fsync(log.ticket()));
 }
 
 fn save_points(node: &Node) -> String {

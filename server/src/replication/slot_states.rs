@@ -12,12 +12,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::slot_log::SlotLog;
+use super::slot_state::SlotState;
 use crate::base::slot_array::SlotArray;
 
 #[derive(Default)]
-pub(super) struct SlotLogs {
-    logs: SlotArray<Mutex<SlotLog>>,
+pub(super) struct SlotStates {
+    states: SlotArray<Mutex<SlotState>>,
     /// For each slot, a number of replicas that are known to hold all its changes.
     holders: SlotArray<AtomicU8>,
 }
@@ -25,38 +25,38 @@ pub(super) struct SlotLogs {
 /// The lock of one slot's state.
 #[derive(Clone, Copy)]
 pub(super) struct SlotLock<'l> {
-    log: &'l Mutex<SlotLog>,
+    local: &'l Mutex<SlotState>,
     holders: &'l AtomicU8,
 }
 
-impl SlotLogs {
+impl SlotStates {
     #[inline]
     pub(super) fn get(&self, slot: u16) -> SlotLock<'_> {
-        SlotLock { log: &self.logs[usize::from(slot)], holders: &self.holders[usize::from(slot)] }
+        SlotLock { local: &self.states[usize::from(slot)], holders: &self.holders[usize::from(slot)] }
     }
 }
 
 impl<'l> SlotLock<'l> {
     #[inline]
-    pub(super) fn lock(self) -> MutexGuard<'l, SlotLog> {
-        let log = self.log.lock();
+    pub(super) fn lock(self) -> MutexGuard<'l, SlotState> {
+        let local = self.local.lock();
         // An unconditional write would take the table's cache line away from other workers.
         if self.holders.load(Relaxed) != 0 {
             self.holders.store(0, Relaxed);
         }
-        log
+        local
     }
 
     /// Locks the slot's state, unless `needed` in-sync replicas hold all its changes. The caller
     /// has read the slot under its shard's lock, which orders this call after those changes.
     #[inline]
-    pub(super) fn lock_unless_held_by(self, needed: usize) -> Option<MutexGuard<'l, SlotLog>> {
+    pub(super) fn lock_unless_held_by(self, needed: usize) -> Option<MutexGuard<'l, SlotState>> {
         if usize::from(self.holders.load(Relaxed)) >= needed {
             return None;
         }
-        let log = self.log.lock();
-        if log.replicas.iter().filter(|replica| replica.in_sync && replica.has_all()).count() < needed {
-            return Some(log);
+        let local = self.local.lock();
+        if local.replicas.iter().filter(|replica| replica.in_sync && replica.has_all()).count() < needed {
+            return Some(local);
         }
         self.holders.store(needed as u8, Relaxed);
         None
@@ -64,6 +64,6 @@ impl<'l> SlotLock<'l> {
 
     #[inline]
     pub(super) fn prefetch(self) {
-        forebay_store::prefetch_value(self.log);
+        forebay_store::prefetch_value(self.local);
     }
 }

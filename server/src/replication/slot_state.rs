@@ -21,7 +21,7 @@ use super::resync::Resync;
 /// The replication state of one slot. It has its own lock. Code that also uses the slot's entries
 /// locks the shard first.
 #[derive(Default)]
-pub(super) struct SlotLog {
+pub(super) struct SlotState {
     /// Only [`Self::apply`] and [`Self::note`] change it.
     state: ReplicaState,
     /// This node's data of the slot is at this position or newer. The position has its default
@@ -60,7 +60,7 @@ pub(super) struct Replica {
     /// This node has proposed that the cluster counts the replica as in sync. The cluster may have
     /// accepted this before this node learns of it.
     pub(super) is_proposed: bool,
-    /// The epoch of the cluster state for which [`SlotLog::attach`] last added the replica.
+    /// The epoch of the cluster state for which [`SlotState::attach`] last added the replica.
     pub(super) assigned_at: u64,
     /// The generation of the peer's outbox to which this replica's records belong. A new generation
     /// begins when the outbox drops its records.
@@ -184,7 +184,7 @@ impl Replica {
     }
 }
 
-impl SlotLog {
+impl SlotState {
     #[inline]
     pub(super) fn state(&self) -> &ReplicaState {
         &self.state
@@ -419,13 +419,13 @@ mod tests {
     /// can arrive after the owner has sent the next `Follow`.
     #[test]
     fn an_outdated_refusal_is_ignored() {
-        let (peer, mut log) = (Arc::new(Peer::new(NodeNumber(2))), SlotLog::default());
-        log.attach(SLOT, &peer, true, 1);
+        let (peer, mut local) = (Arc::new(Peer::new(NodeNumber(2))), SlotState::default());
+        local.attach(SLOT, &peer, true, 1);
         let first = peer.outbox.pushed();
-        log.attach(SLOT, &peer, true, 2);
+        local.attach(SLOT, &peer, true, 2);
         let second = peer.outbox.pushed();
         let mut refuse = |record| {
-            let replica = log.replica(peer.number).unwrap();
+            let replica = local.replica(peer.number).unwrap();
             replica.refuse(record);
             replica.stage
         };
