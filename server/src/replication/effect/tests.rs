@@ -95,7 +95,7 @@ proptest! {
     #[test]
     fn replies_are_read_as_they_were_written(slot in 0..16384u16, records: u64) {
         let refused = ReplicaReply::Refused { slot, record: records };
-        let shortage = MemoryPressure::SCOPES.get(usize::from(slot % 4)).map(|&scope| MemoryPressure { bytes: (records % 2047 + 1) * 1024, scope });
+        let shortage = EvictionScope::ALL.get(usize::from(slot % 4)).map(|&scope| MemoryPressure { bytes: (records % 2047 + 1) * 1024, scope });
         let processed = ReplicaReply::Processed { records, has_readers: slot % 3 == 1, shortage };
         let of_leases = [ReplicaReply::Want { slot }, ReplicaReply::Return { slot }, ReplicaReply::Renew];
         let lag = Lag { position: Position { epoch: records / 2, sequence: records / 3 }, is_restored: slot % 2 == 0 };
