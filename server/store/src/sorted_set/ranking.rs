@@ -339,11 +339,21 @@ mod tests {
         }
     }
 
+    fn allocated(node: &Node<u64>) -> usize {
+        match node {
+            Node::Leaf(records) => records.capacity() * size_of::<u64>(),
+            Node::Inner(children) => {
+                let own = children.capacity() * size_of::<Child<u64>>();
+                own + children.iter().map(|child| allocated(&child.node)).sum::<usize>()
+            }
+        }
+    }
+
     #[test]
     fn records_that_are_added_in_order_fill_the_leaves() {
         let mut ranking = Ranking::new();
         (0..100_000u64).for_each(|number| ranking.insert(number as usize, number));
-        let bytes = ranking.allocated() as f64 / 100_000.0;
+        let bytes = allocated(&ranking.root) as f64 / 100_000.0;
         assert!(bytes < 10.0, "{bytes} bytes for each record of 8 bytes");
     }
 }
