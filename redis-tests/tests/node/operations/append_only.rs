@@ -81,7 +81,7 @@ fn a_key_that_was_saved_with_a_short_ttl_keeps_its_later_changes() {
     drop(node);
     let node = start(data.path(), ALWAYS);
     assert_eq!(node.connect().command("LLEN kept"), Reply::Integer(if is_kept { 100 } else { 0 }));
-    assert!(eventually(TIMEOUT, || node.connect().figure("stats", "expired_keys") == 2 - u64::from(is_kept)));
+    node.connect().await_reply("DBSIZE", &Reply::Integer(is_kept.into()));
 }
 
 #[test]

@@ -45,8 +45,8 @@ const DEADLINE_BYTES: f64 = 8.0;
 /// thread adds its allocations with a delay.
 const SLACK: f64 = 128.0 * 1024.0;
 
-/// The bytes that a database needs once, to count the evictable keys in each slot.
-const SLOT_COUNTS: f64 = 64.0 * 16_384.0;
+/// The bytes that a database needs once, to count the evictable keys and their bytes in each slot.
+const SLOT_COUNTS: f64 = 80.0 * 16_384.0;
 
 #[test]
 fn keys_that_expire_together_are_removed() {

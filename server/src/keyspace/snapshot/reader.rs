@@ -16,7 +16,7 @@ use tracing::{error, warn};
 use super::head::Unreadable;
 use super::{FileHead, Snapshots, belongs_to_the_database, names};
 use crate::replication::Host;
-use crate::replication::aof::replay::{LogReplay, Sources};
+use crate::replication::aof::replay::{LogReplay, RenameSources};
 use crate::replication::aof::uses::LogUses;
 
 pub(super) struct Reader<'r> {
@@ -63,7 +63,7 @@ impl<'r> Reader<'r> {
         let (core, log) = (&self.snapshots.core, self.snapshots.log.as_ref().zip(self.head.log));
         let uses = log.map(|(log, start)| log.uses(start.segment, &core.store)).transpose()?.unwrap_or_default();
         let now = core.time_of_replicas(core.clock.unix_millis());
-        let sources = Sources { slots: uses.sources_of(self.wanted), store: core.store.scratch() };
+        let sources = RenameSources { slots: uses.sources_of(self.wanted), store: core.store.scratch() };
         let (contents, positions) = (self.read_snapshot(path, &uses, &sources, now)?, self.head.positions.clone());
         let Some((log, start)) = log else {
             return Ok(Contents { positions, ..contents });
@@ -101,7 +101,7 @@ impl<'r> Reader<'r> {
         &self,
         path: &Path,
         uses: &LogUses,
-        sources: &Sources,
+        sources: &RenameSources,
         now: UnixMillis,
     ) -> Result<Contents, Unreadable> {
         let (mut reader, mut contents) = (RdbReader::new(File::open(path)?)?, Contents::default());

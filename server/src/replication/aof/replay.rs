@@ -21,7 +21,7 @@ pub struct LogReplay<'r> {
     /// `None` on a node without a cluster.
     pub replication: Option<&'r Replication>,
     pub slots: &'r SlotSet,
-    pub sources: &'r Sources,
+    pub sources: &'r RenameSources,
     /// False for a key of a database that must not be restored.
     pub accepts: &'r dyn Fn(u16, &[u8]) -> bool,
     /// The time of the snapshot, at which no entry of the files has expired.
@@ -42,7 +42,7 @@ pub struct LogReplay<'r> {
 
 /// The slots that are read only because keys were renamed from them, in a store of their own. The node may
 /// have newer data of them, or no role for them.
-pub struct Sources {
+pub struct RenameSources {
     pub slots: SlotSet,
     pub store: Store,
 }

@@ -4,7 +4,7 @@ use forebay_cluster::state::{Position, SlotSet};
 use forebay_store::UnixMillis;
 
 use super::*;
-use crate::replication::aof::replay::{LogReplay, Sources};
+use crate::replication::aof::replay::{LogReplay, RenameSources};
 use crate::replication::aof::uses::LogUses;
 use crate::replication::effect::{Effect, Record, Rename, SlotKey};
 
@@ -52,7 +52,7 @@ impl Log {
             host: node,
             replication: None,
             slots: &slots,
-            sources: &Sources { slots: uses.sources_of(&slots), store: node.store.scratch() },
+            sources: &RenameSources { slots: uses.sources_of(&slots), store: node.store.scratch() },
             accepts: &|_, _| true,
             saved_at: START,
             now: LATER,
