@@ -125,6 +125,14 @@ fn a_reply_request_or_result_without_room_fails_by_itself() {
 }
 
 #[test]
+fn a_write_after_a_huge_result_evicts_instead_of_getting_oom() {
+    let ((_cluster, mut client), value) = (start(1, "--maxmemory 64mb"), "v".repeat(4000));
+    client.run_all((0..4_000).map(|_| format!("RPUSH list {value}")));
+    add_sessions(&mut client, 27);
+    assert_eq!(client.run_all(["COPY list copy", "SET next 1"].map(str::to_owned)), [Reply::Integer(1), Reply::ok()]);
+}
+
+#[test]
 fn clients_that_do_not_read_are_closed_when_others_need_their_memory() {
     let (cluster, mut client) = start(1, &format!("--maxmemory 128mb {EVICTS_ANY_KEY}"));
     let (_cap, value) = (cap(&cluster.nodes[0]), "v".repeat(4000));

@@ -16,7 +16,7 @@ const EVICTIONS_IN_A_ROW: usize = 16;
 
 /// The most entries that one request evicts to make room for itself, which takes about a
 /// millisecond. Later requests and the first worker ([`crate::keyspace::upkeep::eviction`]) evict
-/// the rest.
+/// the rest. A write evicts more keys if it would be refused otherwise.
 const EVICTIONS_PER_REQUEST: usize = 1024;
 
 /// While eviction is under way, a pool may exceed its limit by one sixteenth of it before new entries
@@ -43,7 +43,7 @@ pub(crate) fn loosen(upkeep: &Upkeep, now: UnixMillis) -> bool {
     false
 }
 
-/// Evicts keys until they are within their limit, but at most [`EVICTIONS_PER_REQUEST`]. Returns true
+/// Evicts keys until they are within their limit, or [near it](EVICTIONS_PER_REQUEST). Returns true
 /// if there is room for further keys.
 #[inline]
 pub(crate) fn make_room_for_keys(upkeep: &Upkeep, now: UnixMillis) -> bool {
@@ -90,7 +90,8 @@ fn loosen_for_load(upkeep: &Upkeep, now: UnixMillis) -> bool {
 /// Evicts a little more than necessary, so that the next requests need not evict.
 fn evict_to_mark(upkeep: &Upkeep, pool: Pool, now: UnixMillis) -> bool {
     let (mut evicted, mut bytes, mark) = (0, 0, eviction::mark(upkeep, pool, now));
-    while pool.used(upkeep) > mark && evicted < EVICTIONS_PER_REQUEST {
+    let goes_on = |evicted| evicted < EVICTIONS_PER_REQUEST || pool == Pool::Keys && !has_room(upkeep, pool);
+    while pool.used(upkeep) > mark && goes_on(evicted) {
         let step = eviction::step(upkeep, pool, now, EVICTIONS_IN_A_ROW);
         if step.evicted == 0 {
             // If evictable entries are rare, a later step finds them.
@@ -105,6 +106,10 @@ fn evict_to_mark(upkeep: &Upkeep, pool: Pool, now: UnixMillis) -> bool {
     if evicted > 0 {
         resident::after_eviction(upkeep, bytes);
     }
+    has_room(upkeep, pool)
+}
+
+fn has_room(upkeep: &Upkeep, pool: Pool) -> bool {
     let (settings, used) = (&upkeep.core.settings, pool.used(upkeep));
     let limit = match pool {
         Pool::Keys => pool.limit(upkeep).max(settings.lowering.tolerated(used)),

@@ -210,7 +210,7 @@ impl AppendOnlyLog {
         let Record::Effect { slot, sequence, effect } = record else { return Vec::new() };
         let value = |effect: &Effect<'r>| {
             let Effect::Put { db, key, entry: [] } = *effect else { return None };
-            let key = Some(keyspace.key(db, *slot, key)).filter(|_| (self.kind_of)(db, key) != LoggedKey::Never)?;
+            let key = ((self.kind_of)(db, key) != LoggedKey::Never).then(|| keyspace.key(db, *slot, key))?;
             let entry = keyspace.peek(&key).filter(|entry| entry.fill().is_none())?;
             Some((key, *sequence, entry.memory_usage()))
         };
