@@ -5,8 +5,9 @@ use forebay_redis_tests::database::Database;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};
 
-/// `maxmemory` of the servers that [`start`] starts, in bytes.
-const LIMIT: u64 = 6 * 1024 * 1024;
+/// `maxmemory` of the servers that [`start`] starts, in bytes. Half of it is the reserve, which must hold the
+/// memory of an empty node.
+const LIMIT: u64 = 10 * 1024 * 1024;
 
 /// The allowed excess over the limit: the buffers of the current batch, and allocations that a
 /// thread has not yet added to the common counter.
