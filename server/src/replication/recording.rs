@@ -257,14 +257,25 @@ impl Replication {
         aof: Option<&AppendOnlyLog>,
         recorded: &mut Recorded,
     ) {
-        let key = &change.key;
-        if !local.is_owner() {
-            return;
+        if local.is_owner() {
+            local.next_sequence();
+            if !local.replicas.is_empty() || aof.is_some() {
+                self.send_effect_of(keyspace, local, change, aof, recorded);
+            }
         }
-        let sequence = local.next_sequence();
-        if local.replicas.is_empty() && aof.is_none() {
-            return;
-        }
+    }
+
+    /// Logs and sends a change that has got the slot's latest sequence number.
+    #[inline(never)]
+    fn send_effect_of(
+        &self,
+        keyspace: &mut Keyspace<'_>,
+        local: &mut SlotState,
+        change: &ChangedKey<'_>,
+        aof: Option<&AppendOnlyLog>,
+        recorded: &mut Recorded,
+    ) {
+        let (key, sequence) = (&change.key, local.position.sequence);
         with_scratch(|record| {
             let large = match write_effect(keyspace, change, sequence, self.pieces_from(), record) {
                 Rest::Nothing => None,

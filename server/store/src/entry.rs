@@ -78,15 +78,16 @@ pub struct FillInfo {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EntrySize {
     head: Head,
-    /// The allocated bytes, or 0 if they follow from `head`.
+    /// The length of a long value, or 0. For an entry that [is not simple](Head::is_simple), the allocated bytes.
     long: usize,
 }
 
 impl EntrySize {
     pub(crate) fn allocated(self) -> usize {
         let EntrySize { head, long } = self;
-        let short = Shape { flags: head.flags(), key_len: head.short_key_len(), value_len: head.short_value_len() };
-        if long == 0 { short.allocated() } else { long }
+        let shape =
+            Shape { flags: head.flags(), key_len: head.short_key_len(), value_len: head.short_value_len() + long };
+        if head.is_simple() { shape.allocated() } else { long }
     }
 }
 
@@ -208,9 +209,9 @@ impl Entry {
     }
 
     /// Lets readers share the memory of a long string again, after it was changed in place.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn make_shareable(&mut self) {
-        if self.head().kind() == Kind::Big
+        if self.head().kind_number() == Kind::Big.number()
             && let ValueMut::Big(string) = self.value_mut()
         {
             string.make_shareable();
@@ -332,11 +333,21 @@ impl Entry {
     }
 
     /// Stands for [`Self::allocated`], and is quicker to take and to compare.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn size(&self) -> EntrySize {
+        #[inline(never)]
+        fn allocated(entry: &Entry) -> usize {
+            entry.allocated()
+        }
         let head = self.head();
-        let is_short = !head.has(LONG_KEY | LONG_VALUE) && !head.kind().is_object();
-        EntrySize { head, long: if is_short { 0 } else { self.allocated() } }
+        let long = if !head.is_simple() {
+            allocated(self)
+        } else if head.has(LONG_VALUE) {
+            self.u32_at(HEADER + head.short_key_len()) as usize
+        } else {
+            0
+        };
+        EntrySize { head, long }
     }
 
     /// The version of a large collection, which changes with it. `None` for other values.

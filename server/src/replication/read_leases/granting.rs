@@ -79,7 +79,13 @@ impl Replication {
     /// Call this before a change of the slot is sent, under the lock of the slot's shard.
     #[inline]
     pub(in crate::replication) fn suspend_in(&self, local: &mut SlotState, slot: u16) {
-        let Some(SlotReaders { readers, pending }) = local.readers.as_deref_mut() else { return };
+        if let Some(readers) = &mut local.readers {
+            self.suspend_readers(readers, slot);
+        }
+    }
+
+    #[inline(never)]
+    fn suspend_readers(&self, SlotReaders { readers, pending }: &mut SlotReaders, slot: u16) {
         for reader in readers.iter_mut().filter(|reader| reader.is_resumed) {
             reader.is_resumed = false;
             self.granted.set_pending(slot, true);

@@ -86,6 +86,12 @@ impl Head {
         Kind::from_number(self.kind_number())
     }
 
+    /// True if the entry has a short key and no object, and no field but the length of a long value.
+    #[inline(always)]
+    pub(super) fn is_simple(self) -> bool {
+        !self.has(LONG_KEY | FIELDS & !LONG_VALUE) && self.kind_number() > Kind::Big.number()
+    }
+
     #[inline]
     pub(super) fn kind_number(self) -> u8 {
         self.0 as u8
