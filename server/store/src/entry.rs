@@ -83,7 +83,8 @@ pub(crate) struct EntrySize {
 }
 
 impl EntrySize {
-    pub(crate) fn allocated(self) -> usize {
+    #[inline(never)]
+    fn allocated(self) -> usize {
         let EntrySize { head, long } = self;
         let shape =
             Shape { flags: head.flags(), key_len: head.short_key_len(), value_len: head.short_value_len() + long };
@@ -348,6 +349,16 @@ impl Entry {
             0
         };
         EntrySize { head, long }
+    }
+
+    /// The bytes by which the entry has grown since it had this size. `None` if it still has that size.
+    #[inline(always)]
+    pub(crate) fn growth_since(&self, before: EntrySize) -> Option<isize> {
+        if self.head() == before.head && before.long == 0 {
+            return None;
+        }
+        let after = self.size();
+        (after != before).then(|| after.allocated() as isize - before.allocated() as isize)
     }
 
     /// The version of a large collection, which changes with it. `None` for other values.

@@ -242,7 +242,7 @@ impl EvictionPolicy {
         with_algorithm!(self, admitted(context))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn touched(self, access: u32, context: &AccessContext<'_>) -> u32 {
         with_algorithm!(self, touched(access, context))
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::UnixMillis;
 use crate::counters::StoreCounters;
 use crate::database::{CountedEntry, Database, Databases, EntryCounts, INTERNAL_DB, NEVER, PLACE_IS_VALID};
-use crate::entry::{Entry, EntrySize};
+use crate::entry::Entry;
 use crate::eviction::{ClockSweep, Evictable, EvictionScope, Trial};
 use crate::expiry::SlotPass;
 use crate::flush_marks::FlushMarks;
@@ -310,23 +310,15 @@ impl Shard {
             if before != after {
                 self.note_change(key, &before, &after);
             }
-        } else {
-            let after = entry.size();
-            self.note_size(key, size, after);
+        } else if let Some(bytes) = entry.growth_since(size) {
+            self.count_growth(key, bytes);
         }
         Ok(result)
     }
 
-    /// Must be called after a change of a persistent key that has bypassed [`Self::change`].
-    #[inline]
-    pub(crate) fn note_size(&mut self, key: &Key<'_>, before: EntrySize, after: EntrySize) {
-        if before != after {
-            self.count_growth(key, after.allocated() as isize - before.allocated() as isize);
-        }
-    }
-
+    /// Must be called if the size of a persistent key has changed outside [`Self::change`].
     #[inline(never)]
-    fn count_growth(&mut self, key: &Key<'_>, bytes: isize) {
+    pub(crate) fn count_growth(&mut self, key: &Key<'_>, bytes: isize) {
         let slot = self.index_of(key);
         self.databases.get_mut(key.db()).expect("an entry's database is there").count_growth(slot, bytes);
         if key.db() != INTERNAL_DB {

@@ -141,7 +141,7 @@ impl WorkerCounters {
     }
 
     /// Counts a command that ran for `nanos` nanoseconds.
-    #[inline]
+    #[inline(always)]
     pub fn ran(&self, command: usize, nanos: u64, failed: bool) {
         let worker = &self.commands[command];
         add(&worker.calls, 1);

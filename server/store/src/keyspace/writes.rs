@@ -40,8 +40,9 @@ impl Keyspace<'_> {
         let access = settings.policy().touched(entry.access(), &context);
         let before = entry.size();
         entry.overwrite(&Meta { access, deadline: None, fill: None }, value);
-        let after = entry.size();
-        shard.note_size(key, before, after);
+        if let Some(bytes) = entry.growth_since(before) {
+            shard.count_growth(key, bytes);
+        }
         None
     }
 
