@@ -89,6 +89,16 @@ impl Calls {
         }
     }
 
+    /// The bytes that the begun call has yet to allocate.
+    pub(crate) fn unallocated(&self) -> usize {
+        whole_length(&self.begun).map_or(0, |whole| whole.saturating_sub(self.begun.capacity()))
+    }
+
+    /// Allocates them now.
+    pub(crate) fn allocate(&mut self) {
+        self.begun.reserve_exact(self.begun.capacity() + self.unallocated() - self.begun.len());
+    }
+
     fn append(&mut self, more: &[u8], whole: usize) {
         let (length, capacity) = (self.begun.len(), self.begun.capacity());
         if capacity - length < more.len() {

@@ -4,9 +4,9 @@ use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use forebay_platform::RandomState;
 use forebay_proto::peer::Batch;
 use forebay_proto::peer::peer_client::PeerClient;
 use forebay_slots::NodeNumber;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -38,6 +39,9 @@ use super::{MAX_CALL, MAX_MESSAGE, WINDOW};
 use crate::access::Access;
 use crate::connector::Connector;
 use crate::refusal;
+
+/// A reply of this many bytes waits for memory before it is read.
+const LARGE_REPLY: usize = 1 << 20;
 
 /// The most pending calls of one link.
 const MAX_CALLS: usize = 100_000;
@@ -105,6 +109,8 @@ pub(crate) struct LinkSettings {
     pub(crate) hello: Mutex<Option<Hello>>,
     /// True while this process hears from its cluster. If false, the process is probably cut off.
     pub(crate) is_in_touch: Box<dyn Fn() -> bool + Send + Sync>,
+    /// See [`Peers::pace_large_replies`](super::Peers::pace_large_replies).
+    pub(crate) wait_for_room: OnceLock<Box<dyn Fn(usize) -> BoxFuture<'static, ()> + Send + Sync>>,
 }
 
 /// The link to one node.
@@ -416,6 +422,12 @@ impl Link {
     async fn read(&self, mut answers: Streaming<Batch>) -> Result<(), Status> {
         let mut begun = Calls::default();
         while let Some(Batch { mut content, .. }) = answers.message().await? {
+            if let bytes @ LARGE_REPLY.. = begun.unallocated()
+                && let Some(wait_for_room) = self.settings.wait_for_room.get()
+            {
+                wait_for_room(bytes).await;
+                begun.allocate();
+            }
             let bytes = content.len() as u64;
             // The first reply is taken before locking, so that the lock is not held while a reply
             // that arrived in parts is copied.

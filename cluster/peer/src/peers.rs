@@ -1,7 +1,7 @@
 //! The connections to all other nodes, by address.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use dashmap::DashMap;
@@ -40,9 +40,16 @@ impl Peers {
         access: Access,
         is_in_touch: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Peers {
-        let settings = LinkSettings { runtime, access, hello: Mutex::default(), is_in_touch: Box::new(is_in_touch) };
+        let (hello, is_in_touch) = (Mutex::default(), Box::new(is_in_touch));
+        let settings = LinkSettings { runtime, access, hello, is_in_touch, wait_for_room: OnceLock::new() };
         let worker_links = (0..worker_threads).map(|_| Links::default()).collect();
         Peers { settings: Arc::new(settings), links: Links::default(), worker_links }
+    }
+
+    /// Lets a link read a large reply only after `wait_for_room` has ended for its bytes. The link's later
+    /// replies wait, too. Only the first call has an effect.
+    pub fn pace_large_replies(&self, wait_for_room: impl Fn(usize) -> BoxFuture<'static, ()> + Send + Sync + 'static) {
+        self.settings.wait_for_room.get_or_init(|| Box::new(wait_for_room));
     }
 
     /// Sets the identity of this node. Without it, no calls can be made.

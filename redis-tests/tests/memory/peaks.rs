@@ -43,7 +43,7 @@ fn a_restart_with_expired_keys_in_the_log_evicts_no_session() {
         client.await_reply("DBSIZE", &sessions);
     }
     stop(&mut cluster.nodes[1]);
-    let _cap = start_capped(&mut cluster.nodes[1], 256 * MIB);
+    let _cap = start_capped(&mut cluster.nodes[1], 320 * MIB);
     cluster.await_settled();
     assert_eq!(client.command("DBSIZE"), sessions);
     assert_no_eviction(&cluster);
@@ -142,6 +142,22 @@ fn clients_that_do_not_read_are_closed_when_others_need_their_memory() {
     idle.iter_mut().for_each(|client| client.send(b"LRANGE list 0 -1\r\n").expect("the node reads"));
     assert!(eventually(TIMEOUT, || cluster.nodes[0].output().contains("does not read its replies")));
     assert_eq!(client.command("LRANGE list 0 -1").items().map(<[_]>::len), Some(5_000));
+    assert_no_eviction(&cluster);
+}
+
+#[test]
+fn forwarded_replies_wait_for_the_memory_of_clients_that_do_not_read() {
+    let (cluster, mut client) = start(2, &format!("--maxmemory 128mb {EVICTS_ANY_KEY}"));
+    let (node, value) = (&cluster.nodes[cluster.others(cluster.owner_of("list"))[0]], "v".repeat(4000));
+    let _cap = cap(node);
+    add_sessions(&mut client, 70);
+    client.run_all((0..5_000).map(|_| format!("RPUSH list {value}")));
+    let mut idle = [(); 6].map(|()| node.connect());
+    idle.iter_mut().for_each(|client| client.send(b"LRANGE list 0 -1\r\n").expect("the node reads"));
+    assert!(eventually(TIMEOUT, || node.output().contains("does not read its replies")));
+    let mut client = Connection::open_within(node.address(), TIMEOUT).expect("the node accepts");
+    assert!(eventually(TIMEOUT, || client.command("LRANGE list 0 -1").items().is_some()));
+    assert!(client.figure("memory", "used_memory_peak") < 170 * MIB);
     assert_no_eviction(&cluster);
 }
 

@@ -25,12 +25,16 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
-use super::support::{EVICTS_ANY_KEY, cap, options, start_capped, stop};
+use super::support::{EVICTS_ANY_KEY, cap_at, options, start_capped, stop};
 use commands::{COLLECTIONS, Commands};
 
 /// The rows have twice the size of a node's memory.
 const GROUPS: &str = "[[group]]\nname = 'row'\nkey = 'row:{id}'\nas = 'string'\n\
                       load = \"SELECT repeat('x', 50000) WHERE $1 >= 0\"\n";
+
+/// The manual's advice for nodes that get replies or values of many megabytes. They exceed the usual 64 MB,
+/// because the reserve does not count the allocator's holes.
+const LEAST_FREE: u64 = 128 << 20;
 
 /// The clients that send random commands, and those that read no reply.
 const CLIENTS: u64 = 2;
@@ -56,7 +60,8 @@ struct Run {
     cluster: Cluster,
     /// One for each node. The last node only joins and leaves.
     caps: Vec<Option<MemoryCap>>,
-    maxmemory: u64,
+    /// The bytes at which the system kills a node.
+    container: u64,
     random: StdRng,
 }
 
@@ -162,10 +167,11 @@ fn read_slowly(addresses: &[SocketAddr], commands: &Commands, seed: u64, is_done
 impl Run {
     fn start(options: ClusterOptions) -> Run {
         let mut cluster = Cluster::start(options);
-        let caps = cluster.nodes.iter().map(cap).chain([None]).collect();
         let maxmemory = cluster.nodes[0].connect().figure("memory", "maxmemory");
+        let container = maxmemory + (maxmemory / 4).max(LEAST_FREE);
+        let caps = cluster.nodes.iter().map(|node| cap_at(node, container)).chain([None]).collect();
         cluster.prepare_node();
-        Run { cluster, caps, maxmemory, random: StdRng::seed_from_u64(sizes::seed()) }
+        Run { cluster, caps, container, random: StdRng::seed_from_u64(sizes::seed()) }
     }
 
     fn connect(&self, node: usize) -> Connection {
@@ -220,7 +226,7 @@ impl Run {
 
     fn start_node(&mut self, node: usize) {
         self.caps[node] = None;
-        self.caps[node] = start_capped(&mut self.cluster.nodes[node], self.maxmemory);
+        self.caps[node] = start_capped(&mut self.cluster.nodes[node], self.container);
     }
 
     #[track_caller]

@@ -11,22 +11,23 @@ pub(super) fn options(nodes: usize, megabytes: usize, args: &str) -> ClusterOpti
     ClusterOptions { nodes, ..ClusterOptions::with(&format!("--maxmemory {}mb {args}", megabytes * memory_scale())) }
 }
 
-/// Limits a running node to the memory that the manual advises.
+/// Limits a running node to the memory that the manual advises: `maxmemory` is at most 80 % of it, and leaves
+/// 64 MB free.
 pub(super) fn cap(node: &NodeProcess) -> Option<MemoryCap> {
-    cap_for(node, node.connect().figure("memory", "maxmemory"))
+    let maxmemory = node.connect().figure("memory", "maxmemory");
+    cap_at(node, maxmemory + (maxmemory / 4).max(64 << 20))
 }
 
-/// Starts a node under that limit, which thus holds while it reads its files.
-pub(super) fn start_capped(node: &mut NodeProcess, maxmemory: u64) -> Option<MemoryCap> {
+/// Starts a node under a limit, which thus holds while it reads its files.
+pub(super) fn start_capped(node: &mut NodeProcess, bytes: u64) -> Option<MemoryCap> {
     node.start();
-    let cap = cap_for(node, maxmemory);
+    let cap = cap_at(node, bytes);
     node.await_ready();
     cap
 }
 
-/// `maxmemory` is at most 80 % of a container's memory, and leaves 64 MB free.
-fn cap_for(node: &NodeProcess, maxmemory: u64) -> Option<MemoryCap> {
-    let cap = MemoryCap::impose(node.process_id()?, maxmemory + (maxmemory / 4).max(64 << 20));
+pub(super) fn cap_at(node: &NodeProcess, bytes: u64) -> Option<MemoryCap> {
+    let cap = MemoryCap::impose(node.process_id()?, bytes);
     if cap.is_none() {
         println!("skipped: the system's memory limit, because this user cannot create a control group");
     }

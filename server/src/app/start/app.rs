@@ -49,7 +49,7 @@ use crate::front::tls::ClientTls;
 use crate::front::{http, peer, resp};
 use crate::keyspace::snapshot;
 use crate::keyspace::snapshot::Snapshots;
-use crate::keyspace::upkeep::{Upkeep, housekeeping};
+use crate::keyspace::upkeep::{Upkeep, housekeeping, reserve};
 use crate::node::Node;
 use crate::redis::clients::Clients;
 use crate::redis::pubsub::PubSub;
@@ -375,6 +375,7 @@ fn with_topics(core: Arc<Core>, config: &Config, origin: Option<Arc<Origin>>, op
     );
     let cache = Arc::new(Cache::new(core.clone(), pubsub.clone(), Box::new(open.clone()), origin, groups));
     let upkeep = Arc::new(Upkeep::new(core.clone(), clients.clone(), pubsub.clone(), tracking.clone(), cache.clone()));
+    reserve::pace_forwarded_replies(&upkeep);
     let (directory, saves) = (config.identity.data_dir.as_deref(), (config.save, config.appendonly));
     let snapshots =
         Snapshots::new(core.clone(), cache.clone(), Arc::clone(&scripts), directory, saves, config.restore_wait).into();

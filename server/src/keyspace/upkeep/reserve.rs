@@ -8,11 +8,13 @@
 //! 2. Each of the node's buffers has a [budget](crate::base::budget), and [gives way](super::buffers) above
 //!    `maxmemory`.
 //! 3. A large request, reply or result gets a [`Reservation`] before it allocates. If the reserve is short,
-//!    it [waits](wait_for) while the node drops loaded entries, and then fails by itself.
+//!    it [waits](wait_for) while the node drops loaded entries, and then fails by itself. A reply
+//!    from another node waits in the same way, but is then read in any case.
 //! 4. A save or a transfer can hold values that have left the store. Above the ceiling, writes and replicas
 //!    [wait](must_wait) until it has freed them.
 //! 5. A client that does not read its replies is disconnected when another one needs their memory.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
@@ -108,6 +110,20 @@ pub async fn wait_for(upkeep: &Upkeep, bytes: usize) -> bool {
         }
     }
     true
+}
+
+/// Lets the replies that this node forwards [wait](wait_for) for memory. Their commands have run, so they are
+/// never refused.
+pub fn pace_forwarded_replies(upkeep: &Arc<Upkeep>) {
+    let (Some(cluster), upkeep) = (&upkeep.core.cluster, Arc::downgrade(upkeep)) else { return };
+    cluster.peers.pace_large_replies(move |bytes| {
+        let upkeep = upkeep.upgrade();
+        Box::pin(async move {
+            if let Some(upkeep) = upkeep {
+                wait_for(&upkeep, bytes).await;
+            }
+        })
+    });
 }
 
 /// True if a write or a replica should wait, because memory is above the ceiling and is about to be freed.
