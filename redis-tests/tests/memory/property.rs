@@ -44,6 +44,7 @@ const SLOW_CLIENTS: usize = 4;
 enum Shape {
     SmallKeys,
     HugeCollections,
+    /// Collections of 3 MB, which move in pieces, beside keys of 1 KB.
     Mixed,
 }
 
@@ -117,18 +118,18 @@ fn check(shape: Shape, placement: &str, time: Duration) {
 /// Fills 90 % of the keys' share. Returns the number of sessions.
 fn fill(client: &mut Connection, commands: &Commands, shape: Shape) -> usize {
     let share = client.figure("memory", "maxmemory_keys");
-    let huge_part = match shape {
-        Shape::SmallKeys => 2,
-        Shape::Mixed => 12,
-        Shape::HugeCollections => 15,
+    let (huge_part, session_bytes) = match shape {
+        Shape::SmallKeys => (2, 200),
+        Shape::Mixed => (3, 1000),
+        Shape::HugeCollections => (15, 200),
     };
     for collection in COLLECTIONS {
         commands.fill(client, collection, ["", "mid:"], [share * huge_part / 100, share * 22 / 1000]);
     }
-    let (value, mut sessions) = ("s".repeat(200), 0);
+    let (value, mut sessions) = ("s".repeat(session_bytes), 0);
     while client.figure("memory", "used_memory_keys") < share / 10 * 9 {
-        client.run_all((sessions..sessions + 2000).map(|at| format!("SET session:{at} {value} EX 9000")));
-        sessions += 2000;
+        client.run_all((sessions..sessions + 500).map(|at| format!("SET session:{at} {value} EX 9000")));
+        sessions += 500;
     }
     sessions
 }
