@@ -1,5 +1,5 @@
 //! Clients' keys fill 90 % of their share, and the system kills a node that needs more memory than the
-//! manual advises. Whatever else happens then evicts no key, refuses no command and kills no node.
+//! manual advises. No event or other client then evicts a key, causes a refusal or kills a node.
 //!
 //! `FOREBAY_SEED` chooses the commands and the order of the events.
 

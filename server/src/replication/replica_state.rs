@@ -179,11 +179,11 @@ pub(super) enum Event {
     Mismatch { stream: u64 },
     /// An effect has advanced the position, and has then failed or panicked.
     EffectFailed { stream: u64 },
-    /// The node refuses a record, whatever the state of the slot.
+    /// The node refuses a record in any state of the slot.
     Refused { stream: u64 },
 }
 
-/// What the caller of [`next`] must do with the slot's entries, or why it must not apply the record.
+/// The action that the caller of [`next`] takes on the entries, or the reason to skip the record.
 pub(super) type Outcome = Result<Entries, ApplyError>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

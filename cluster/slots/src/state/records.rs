@@ -7,7 +7,7 @@
 //!
 //! 1. Each change with an effect ends with [`ClusterState::delete_records_of_non_members`]. That
 //!    covers a removal, a claim that is committed after it, and the claims that lower levels left.
-//! 2. The function deletes every claim, whatever its kind. Only the
+//! 2. The function deletes the claims of every kind. Only the
 //!    [cutoffs](super::journals) of a journal report stay, as a fact of the whole cluster.
 
 use std::collections::BTreeMap;
