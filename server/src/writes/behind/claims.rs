@@ -22,6 +22,8 @@
 //!    the owner's journal still has its later writes. These have higher versions, and replace the
 //!    older ones. The only member of a cluster does not wait while its journal cannot be written,
 //!    because no other journal counts.
+//! 4. A node makes or reads a record for its journal only while it owns the slot, under the shard's lock.
+//!    So only the owner's journal has records of its epoch, and it replaces them with each later write.
 //!
 //! A member that has been down for a minute ([`MemberStatus::Lost`]) could delay the writes to the
 //! database for days, so the owner does not wait for it. The owner then writes the slot's records
@@ -55,7 +57,7 @@ use futures_util::{StreamExt, stream};
 use tracing::{info, warn};
 
 use super::flush::former_owner_has_ended_by;
-use super::pending::{TOGETHER, append, has_groups, visit_pending};
+use super::pending::{TOGETHER, append, has_groups, visit_own_pending, visit_pending};
 use super::replay;
 use crate::core::requests::OwnRequests;
 use crate::writes::Writes;
@@ -227,7 +229,7 @@ async fn add_slot_to_journal(writes: &Writes, slot: u16, since: u64, at: Instant
     let behind = &writes.behind;
     join_all(pending_keys(writes, slot).iter().map(|key| replay::take_from_own_journal(writes, key))).await;
     let mut found = Vec::new();
-    visit_pending(writes, slot, |_, key, record| found.push((key, record)));
+    let has_all = visit_own_pending(writes, slot, |_, key, record| found.push((key, record)));
     let added = found.into_iter().map(|(key, record)| async move {
         let encoded = record.encode();
         let bytes = record.weight(&key);
@@ -235,7 +237,7 @@ async fn add_slot_to_journal(writes: &Writes, slot: u16, since: u64, at: Instant
         behind.schedule.lock().add(key, bytes, at);
         is_written
     });
-    let is_in_journal = join_all(added).await.into_iter().all(|is_written| is_written);
+    let is_in_journal = join_all(added).await.into_iter().all(|is_written| is_written) && has_all;
     // The node may have lost the slot meanwhile, and taken it over again.
     if let Some(takeover) = behind.unclaimed.lock().0.get_mut(&slot).filter(|takeover| takeover.since == since) {
         takeover.is_in_journal = is_in_journal;
@@ -244,14 +246,14 @@ async fn add_slot_to_journal(writes: &Writes, slot: u16, since: u64, at: Instant
 
 /// Gives the slot's pending records versions with the epoch `since`, at which this node took the
 /// slot over, and writes them to the journal. So they are not obsolete after the slot's cutoff was
-/// raised to `since`. Returns false if the journal could not be written.
+/// raised to `since`. Returns false if the journal could not be written, or the slot has moved.
 async fn renew_versions(writes: &Writes, slot: u16, since: u64) -> bool {
     let has_offers = writes.behind.unclaimed.lock().0.get(&slot).is_some_and(|takeover| takeover.has_offers);
     if has_offers && !await_earlier_writes(writes, slot).await {
         return false;
     }
     let mut renewed = Vec::new();
-    visit_pending(writes, slot, |keyspace, name, record| {
+    let has_all = visit_own_pending(writes, slot, |keyspace, name, record| {
         let KeyRecord::Pending { version, changes, entry, sources } = record else { return };
         // A record of this owner is in the journal, but without the fields of later offers.
         if version.epoch >= since && !has_offers {
@@ -267,7 +269,7 @@ async fn renew_versions(writes: &Writes, slot: u16, since: u64) -> bool {
     });
     let behind = &writes.behind;
     let appended = renewed.into_iter().map(|(key, version, encoded)| append(writes, key, version, encoded));
-    let is_in_journal = join_all(appended).await.into_iter().all(|is_written| is_written);
+    let is_in_journal = join_all(appended).await.into_iter().all(|is_written| is_written) && has_all;
     if !is_in_journal {
         // The next call skips these records, because they have their new versions already. So all
         // records of the slot are added to the journal again.

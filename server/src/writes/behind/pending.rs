@@ -32,6 +32,25 @@ pub(crate) async fn append(writes: &Writes, name: Bytes, version: Version, encod
     is_written
 }
 
+/// As [`visit_pending`], but only while this node owns the slot. Returns false if it has lost the slot.
+///
+/// A replica's records have the epoch of the present owner, so no cutoff would make them obsolete in this
+/// node's journal.
+pub(super) fn visit_own_pending(
+    writes: &Writes,
+    slot: u16,
+    mut found: impl FnMut(&mut Keyspace<'_>, Bytes, KeyRecord),
+) -> bool {
+    let (owns, mut has_all) = (|| writes.core.roles.get(slot).owns(), true);
+    visit_pending(writes, slot, |keyspace, name, record| {
+        has_all &= owns();
+        if has_all {
+            found(keyspace, name, record);
+        }
+    });
+    has_all && owns()
+}
+
 /// Calls `found` for each pending record of the slot, under the lock of its shard.
 pub(crate) fn visit_pending(writes: &Writes, slot: u16, mut found: impl FnMut(&mut Keyspace<'_>, Bytes, KeyRecord)) {
     let mut cursor = Some(SlotCursor::kept());

@@ -16,6 +16,8 @@ use crate::writes::store::{AcceptedChange, After, OriginWrite};
 use crate::writes::turns::Turn;
 use crate::writes::{Writes, scratch};
 
+const HAS_MOVED: &str = "CLUSTERDOWN the key's slot has moved to another node; nothing was changed";
+
 /// Puts a change into the journal, and then into the cache. The function holds the key's turn until
 /// it returns, so that writes of one key run one after the other.
 ///
@@ -57,8 +59,14 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<AcceptedChan
     if is_unclaimed {
         replay::take_from_own_journal(writes, &change.key).await;
     }
-    let mut known = record(&mut writes.core.lock_slot(key.slot()), &key);
-    let mut next = next_record(writes, known.as_ref(), is_unclaimed.then(Version::default), change);
+    let (mut known, mut since) = {
+        let mut keyspace = writes.core.lock_slot(key.slot());
+        if !writes.core.roles.get(key.slot()).owns() {
+            return Err(CommandError::text(HAS_MOVED));
+        }
+        (record(&mut keyspace, &key), owner_since(writes, key.slot()))
+    };
+    let mut next = next_record(writes, since, known.as_ref(), is_unclaimed.then(Version::default), change);
     let room =
         behind.schedule.lock().check_room(&change.key, next.weight(&change.key), reserve::is_short(&writes.upkeep));
     room.map_err(|reason| CommandError::from(format!("ORIGINBEHIND the write is refused: {reason}")))?;
@@ -79,7 +87,8 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<AcceptedChan
                 |it: &KeyRecord| matches!(it, KeyRecord::Pending { .. }) || replay::keeps_sources(writes, key.slot());
             let present = record(&mut keyspace, &key).filter(matters);
             let is_covered = present.as_ref().is_none_or(|it| Some(it) == known.as_ref() || *it == next);
-            if is_covered && next.version().epoch >= owner_since(writes, key.slot()) {
+            since = owner_since(writes, key.slot());
+            if is_covered && next.version().epoch >= since {
                 // After a failure, the journal still has the first attempt, which only a flush removes.
                 let settled = store(writes, keyspace, change, &next, &encoded);
                 appended.map_err(|reason| {
@@ -89,7 +98,7 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<AcceptedChan
             }
             present
         };
-        next = next_record(writes, known.as_ref(), Some(next.version()), change);
+        next = next_record(writes, since, known.as_ref(), Some(next.version()), change);
         encoded = next.encode();
         appended = journal.append(change.key.clone(), next.version(), encoded.clone()).await;
     }
@@ -101,7 +110,7 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<AcceptedChan
     if let Some(known @ KeyRecord::Pending { .. }) = known {
         let _kept_by_other_nodes = journal.append(change.key.clone(), known.version(), known.encode()).await;
     }
-    Err(CommandError::text("CLUSTERDOWN the key's slot has moved to another node; nothing was changed"))
+    Err(CommandError::text(HAS_MOVED))
 }
 
 /// Puts a record that the journal has into the cache and the replicas, and plans its flush.
@@ -136,9 +145,11 @@ fn store(
 }
 
 /// The next record of a key whose present record is `known`, with all changes that are still to be
-/// written. `attempt` is a further version to replace, and is set if offers may have arrived.
+/// written. `attempt` is a further version to replace, and is set if offers may have arrived. `since`
+/// is the epoch of this node's takeover.
 fn next_record(
     writes: &Writes,
+    since: u64,
     known: Option<&KeyRecord>,
     attempt: Option<Version>,
     change: &OriginWrite,
@@ -148,7 +159,7 @@ fn next_record(
     // Claims and new clusters replace the epoch, so the sequence must rise even if this owner's
     // clock is behind the former one's.
     let version = Version {
-        epoch: owner_since(writes, slot).max(last.epoch),
+        epoch: since.max(last.epoch),
         sequence: (writes.core.clock.unix_millis() as u64 * 1000).max(last.sequence + 1),
     };
     let before = match known {
