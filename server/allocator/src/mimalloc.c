@@ -1,5 +1,5 @@
 // All of mimalloc, and a `forebay_` function for each of its functions that Forebay calls. The
-// functions for empty pages use mimalloc's internals.
+// functions that return memory to the system use mimalloc's internals.
 //
 // `libmimalloc-sys` also contains a compiled mimalloc, but with other settings. Forebay calls none
 // of its functions, so the linker leaves it out.
@@ -102,4 +102,38 @@ size_t forebay_return_empty(size_t wanted) {
     }
   }
   return returned;
+}
+
+#ifdef __linux__
+static void discard(uint8_t* from, uint8_t* to) {
+  from = _mi_align_up_ptr(from, _mi_os_page_size());
+  to = _mi_align_down_ptr(to, _mi_os_page_size());
+  if (from < to) madvise(from, (size_t)(to - from), MADV_DONTNEED);
+}
+
+// Keeps the first word of each block, which links the list.
+static void discard_blocks(const mi_page_t* page, mi_block_t* block) {
+  for (; block != NULL; block = mi_block_next(page, block)) {
+    discard((uint8_t*)(block + 1), (uint8_t*)block + page->block_size);
+  }
+}
+#endif
+
+// Only a page's own thread takes blocks from these lists or from its unused end, so no lock is
+// needed. The thread allocates from the first pages of each size. The store's compaction empties
+// the others.
+void forebay_trim_own_pages(void) {
+#ifdef __linux__
+  const size_t pages_per_size = 4;
+  mi_theap_t* theap = _mi_theap_default();
+  if (theap == NULL || !mi_theap_is_initialized(theap)) return;
+  for (size_t bin = _mi_bin(MI_SMALL_MAX_OBJ_SIZE) + 1; bin <= _mi_bin(MI_LARGE_MAX_OBJ_SIZE); bin++) {
+    mi_page_t* page = theap->pages[bin].first;
+    for (size_t seen = 0; page != NULL && seen < pages_per_size; page = page->next, seen++) {
+      discard(page->page_start + page->capacity * page->block_size, page->page_start + page->reserved * page->block_size);
+      discard_blocks(page, page->free);
+      discard_blocks(page, page->local_free);
+    }
+  }
+#endif
 }

@@ -42,4 +42,7 @@ unsafe extern "C" {
     /// Returns empty pages to the system, and stops after about `wanted` bytes. Returns their size.
     #[link_name = "forebay_return_empty"]
     pub safe fn return_empty(wanted: usize) -> usize;
+    /// Returns the unused parts of the pages from which this thread allocates blocks above 2 KiB.
+    #[link_name = "forebay_trim_own_pages"]
+    pub safe fn trim_own_pages();
 }

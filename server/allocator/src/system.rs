@@ -93,6 +93,9 @@ pub fn return_empty(_wanted: usize) -> usize {
     0
 }
 
+/// Does nothing.
+pub fn trim_own_pages() {}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,8 +9,10 @@
 pub mod weighing;
 
 mod capacity;
+mod growth;
 
 pub use capacity::limit_for;
+pub use growth::{request_trim, return_empty_pages_above};
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -107,6 +109,8 @@ pub struct Resident {
     pub total: u64,
     /// The program's code and stacks.
     pub program: u64,
+    /// The part of `program` that belongs to files. The system can take it back.
+    pub code: u64,
     /// Pages of the allocator without a block in use.
     pub empty: u64,
     /// The free blocks of the other pages.
@@ -118,7 +122,7 @@ impl Resident {
     pub fn now(at_start: u64) -> Resident {
         let ((total, code), empty) = (total_and_code(), mimalloc::empty_size() as u64);
         let program = code + at_start;
-        Resident { total, program, empty, holes: total.saturating_sub(program + empty + used()) }
+        Resident { total, program, code, empty, holes: total.saturating_sub(program + empty + used()) }
     }
 }
 
@@ -170,6 +174,9 @@ fn count(bytes: i64) {
 fn settle(difference: i64) {
     let total = TOTAL.fetch_add(difference, Relaxed) + difference;
     PEAK.fetch_max(total, Relaxed);
+    if difference > 0 {
+        growth::before_allocating(difference as u64);
+    }
 }
 
 /// True if every block for a request of `size` bytes has the alignment that the layout asks for.
