@@ -173,6 +173,15 @@ impl Reply {
         self.output.text().extend_from_slice(b"\r\n");
     }
 
+    /// As [`bulk_shared`](Self::bulk_shared), for a value in several parts.
+    pub fn bulk_of_parts(&mut self, parts: Vec<Bytes>) {
+        self.head(b'$', parts.iter().map(Bytes::len).sum());
+        for part in parts {
+            self.raw_shared(part);
+        }
+        self.output.text().extend_from_slice(b"\r\n");
+    }
+
     /// A number as a bulk string.
     #[inline]
     pub fn bulk_integer(&mut self, value: i64) {

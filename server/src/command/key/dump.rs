@@ -6,15 +6,16 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
 use forebay_origin::{KeyKind, shown_key};
 use forebay_rdb::{RdbError, RdbProblem, payload};
-use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace, LentEntry, ReadOptions, UnixMillis};
 
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::argument::expire_options::TimeForm;
 use crate::command::call::options::OptionParser;
+use crate::command::call::room::PIECE;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
 use crate::command::call::{Call, Flow};
 
@@ -87,9 +88,23 @@ struct RestoreOptions {
 }
 
 fn dump(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let mut room = call.room();
-    room.take(keyspace.peek(&call.keys[0]).map_or(0, |entry| entry.memory_usage()))?;
-    call.reply.optional(keyspace.read(&call.keys[0]).map(|value| payload::of_value(value).into()), Reply::bulk_shared);
+    let Some(value) = keyspace.read(&call.keys[0]) else {
+        call.reply.null();
+        return Ok(());
+    };
+    // One growing buffer would need twice the payload's size for a moment.
+    let (mut room, mut fits, mut pieces, mut rest) = (call.room(), Ok(()), Vec::new(), Vec::new());
+    payload::in_pieces(value, &mut rest, &mut |out| {
+        if out.len() >= PIECE {
+            fits = room.take(out.len());
+            pieces.push(Bytes::copy_from_slice(out));
+            out.clear();
+        }
+        fits.is_ok()
+    });
+    fits?;
+    pieces.push(rest.into());
+    call.reply.bulk_of_parts(pieces);
     Ok(())
 }
 
