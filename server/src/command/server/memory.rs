@@ -113,27 +113,33 @@ struct Figures {
     resident: u64,
     startup: u64,
     clients: u64,
+    backlog: u64,
+    replicas: u64,
+    log: u64,
     keys: u64,
 }
 
 impl Figures {
     fn now(call: &Call<'_>) -> Figures {
         let node = call.node;
-        let used = memory::used();
+        let (used, replication) = (memory::used(), node.member().map(|member| &member.replication));
         Figures {
             used,
             peak: memory::peak(),
             resident: memory::resident(),
             startup: node.telemetry.used_at_start.min(used),
             clients: node.clients.memory() as u64,
+            backlog: replication.map_or(0, |it| it.backlog.bytes() as u64),
+            replicas: replication.map_or(0, |it| it.queued_bytes() as u64),
+            log: node.snapshots.active_log().map_or(0, |log| log.status().queued as u64),
             keys: (0..node.identity.databases).map(|db| node.store.len(db) as u64).sum(),
         }
     }
 
     /// The bytes that hold no data: those that the process had in use right after its start, and
-    /// those of the connections.
+    /// those of the connections and buffers.
     fn overhead(&self) -> u64 {
-        (self.startup + self.clients).min(self.used)
+        (self.startup + self.clients + self.backlog + self.replicas + self.log).min(self.used)
     }
 
     fn dataset(&self) -> u64 {
@@ -147,11 +153,11 @@ impl Figures {
             ("peak.allocated", self.peak as i64),
             ("total.allocated", self.used as i64),
             ("startup.allocated", self.startup as i64),
-            ("replication.backlog", 0),
-            ("clients.slaves", 0),
+            ("replication.backlog", self.backlog as i64),
+            ("clients.slaves", self.replicas as i64),
             ("clients.normal", self.clients as i64),
             ("cluster.links", 0),
-            ("aof.buffer", 0),
+            ("aof.buffer", self.log as i64),
             ("lua.caches", 0),
             ("functions.caches", 0),
             ("overhead.total", self.overhead() as i64),
@@ -247,7 +253,7 @@ mod tests {
     use super::*;
 
     fn figures(used: u64, peak: u64, resident: u64) -> Figures {
-        Figures { used, peak, resident, startup: 0, clients: 0, keys: 0 }
+        Figures { used, peak, resident, startup: 0, clients: 0, backlog: 0, replicas: 0, log: 0, keys: 0 }
     }
 
     #[test]
