@@ -25,16 +25,12 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
-use super::support::{EVICTS_ANY_KEY, cap_at, options, start_capped, stop};
+use super::support::{EVICTS_ANY_KEY, advised_container, cap_at, options, start_capped, stop};
 use commands::{COLLECTIONS, Commands};
 
 /// The rows have twice the size of a node's memory.
 const GROUPS: &str = "[[group]]\nname = 'row'\nkey = 'row:{id}'\nas = 'string'\n\
                       load = \"SELECT repeat('x', 50000) WHERE $1 >= 0\"\n";
-
-/// The manual's advice for nodes that get replies or values of many megabytes. They exceed the usual 64 MB,
-/// because the reserve does not count the allocator's holes.
-const LEAST_FREE: u64 = 128 << 20;
 
 /// The clients that send random commands, and those that read no reply.
 const CLIENTS: u64 = 2;
@@ -44,7 +40,7 @@ const SLOW_CLIENTS: usize = 4;
 enum Shape {
     SmallKeys,
     HugeCollections,
-    /// Collections of 3 MB, which move in pieces, beside keys of 1 KB.
+    /// Collections of 12 MB beside keys of 1 KB.
     Mixed,
 }
 
@@ -120,7 +116,7 @@ fn fill(client: &mut Connection, commands: &Commands, shape: Shape) -> usize {
     let share = client.figure("memory", "maxmemory_keys");
     let (huge_part, session_bytes) = match shape {
         Shape::SmallKeys => (2, 200),
-        Shape::Mixed => (3, 1000),
+        Shape::Mixed => (12, 1000),
         Shape::HugeCollections => (15, 200),
     };
     for collection in COLLECTIONS {
@@ -168,8 +164,7 @@ fn read_slowly(addresses: &[SocketAddr], commands: &Commands, seed: u64, is_done
 impl Run {
     fn start(options: ClusterOptions) -> Run {
         let mut cluster = Cluster::start(options);
-        let maxmemory = cluster.nodes[0].connect().figure("memory", "maxmemory");
-        let container = maxmemory + (maxmemory / 4).max(LEAST_FREE);
+        let container = advised_container(&cluster.nodes[0]);
         let caps = cluster.nodes.iter().map(|node| cap_at(node, container)).chain([None]).collect();
         cluster.prepare_node();
         Run { cluster, caps, container, random: StdRng::seed_from_u64(sizes::seed()) }

@@ -11,11 +11,15 @@ pub(super) fn options(nodes: usize, megabytes: usize, args: &str) -> ClusterOpti
     ClusterOptions { nodes, ..ClusterOptions::with(&format!("--maxmemory {}mb {args}", megabytes * memory_scale())) }
 }
 
-/// Limits a running node to the memory that the manual advises: `maxmemory` is at most 80 % of it, and leaves
-/// 64 MB free.
+/// Limits a running node to the memory that the manual advises.
 pub(super) fn cap(node: &NodeProcess) -> Option<MemoryCap> {
+    cap_at(node, advised_container(node))
+}
+
+/// The bytes of which `maxmemory` is at most 80 %, and leaves 64 MB free.
+pub(super) fn advised_container(node: &NodeProcess) -> u64 {
     let maxmemory = node.connect().figure("memory", "maxmemory");
-    cap_at(node, maxmemory + (maxmemory / 4).max(64 << 20))
+    maxmemory + (maxmemory / 4).max(64 << 20)
 }
 
 /// Starts a node under a limit, which thus holds while it reads its files.

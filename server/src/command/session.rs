@@ -107,6 +107,8 @@ pub(crate) struct RunState {
     pub(crate) is_in_script: bool,
     /// True while a command runs inside another one.
     pub(crate) is_nested: bool,
+    /// Set while a request runs that has waited for memory.
+    pub(crate) reserve_ticket: Option<crate::keyspace::upkeep::reserve::Ticket>,
     /// The results of the earlier runs of a request about scripts. `None` between requests.
     pub(crate) script: Option<Box<ScriptRequest>>,
     /// The changes of the run under way. `None` between runs, and for most runs.

@@ -173,6 +173,12 @@ impl Settings {
         }
     }
 
+    /// True if `used` bytes fill the [budget](Self::memory_budget). Every request asks, so this has no branch.
+    #[inline]
+    pub fn reaches_memory_budget(&self, used: u64) -> bool {
+        used + self.withheld.load(Relaxed) > self.maxmemory.load(Relaxed).wrapping_sub(1)
+    }
+
     /// The value that was set for a parameter without effect.
     pub fn remembered(&self, name: &str) -> Option<String> {
         self.remembered.lock().get(name).cloned()

@@ -25,7 +25,7 @@ use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
 use crate::command::server::monitor;
 use crate::command::session::{EntryPort, Session};
-use crate::keyspace::upkeep::reserve;
+use crate::keyspace::upkeep::reserve::Turn;
 use crate::redis::tracking;
 use crate::redis::waiting::WaitingRequest;
 
@@ -252,13 +252,35 @@ impl Engine {
                 Box::pin(tokio::time::sleep(crate::keyspace::snapshot::WRITE_PAUSE)).await;
                 self.run_again(session, args, reply, load_results)
             }
-            Wait::Room(bytes) => {
-                if retries.another_run() && Box::pin(reserve::wait_for(&self.node.upkeep, bytes)).await {
-                    return self.run_again(session, args, reply, load_results);
-                }
-                self.end(session, command, args, reply, Err(CommandError::NoRoom(bytes)), &mut clock)
-            }
+            Wait::Room(bytes) => match Box::pin(self.run_with_room(session, args, reply, load_results, bytes)).await {
+                Ok(step) => step,
+                Err(refusal) => self.end(session, command, args, reply, Err(refusal), &mut clock),
+            },
             here @ (Wait::Sleep(_) | Wait::Gate | Wait::Loads(_)) => Step::Wait(here),
+        }
+    }
+
+    /// Runs a request again when the reserve has `bytes` for it. A run only learns that it needs more than it
+    /// has got, so the request keeps its turn, and asks for more each time.
+    async fn run_with_room(
+        &self,
+        session: &mut Session,
+        args: Args<'_>,
+        reply: &mut Reply,
+        load_results: &[LoadResult],
+        mut bytes: usize,
+    ) -> Result<Step, CommandError> {
+        let mut turn = Turn::last(&self.node.upkeep);
+        loop {
+            let has_room = turn.wait_for(bytes).await.is_some();
+            session.run.reserve_ticket = Some(turn.ticket());
+            let step = self.run_again(session, args, reply, load_results);
+            session.run.reserve_ticket = None;
+            match step {
+                Step::Wait(Wait::Room(more)) if has_room => bytes = more.max(bytes + bytes / 8),
+                Step::Wait(Wait::Room(_)) => return Err(CommandError::NoRoom(bytes)),
+                step => return Ok(step),
+            }
         }
     }
 

@@ -6,7 +6,7 @@ use super::Call;
 use super::spec::Flags;
 use crate::base::error::CommandError;
 use crate::keyspace::upkeep::Upkeep;
-use crate::keyspace::upkeep::reserve::{self, Reservation};
+use crate::keyspace::upkeep::reserve::{self, Reservation, Ticket};
 
 /// A long reply is kept in pieces of this many bytes. Growing it then copies little, and each piece is
 /// freed when it is sent.
@@ -25,8 +25,8 @@ pub struct Room<'c> {
 /// What happens if the reserve is short.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Terms {
-    /// The run is discarded, and the engine makes room.
-    Waits,
+    /// The run is discarded, and the engine makes room. The next run has a ticket.
+    Waits(Option<Ticket>),
     /// The command fails. It is part of a script or a transaction, which cannot run again.
     Fails,
     /// The command goes on.
@@ -41,7 +41,7 @@ impl<'c> Call<'c> {
         let terms = match (self.session.caller.is_replaying, self.session.run.is_nested) {
             (true, _) => Terms::Unlimited,
             (false, true) => Terms::Fails,
-            (false, false) => Terms::Waits,
+            (false, false) => Terms::Waits(self.session.run.reserve_ticket),
         };
         Room { upkeep: &self.node.upkeep, terms, total: 0, unreserved: 0, reservation: None }
     }
@@ -111,7 +111,8 @@ impl Room<'_> {
         (self.total, self.reservation) = (earlier + bytes, None);
         self.reservation = Some(match self.terms {
             // A result that has grown so far will probably grow further.
-            Terms::Waits => reserve::take(self.upkeep, bytes).ok_or(CommandError::NoRoom(self.total + earlier / 4))?,
+            Terms::Waits(ticket) => reserve::take(self.upkeep, bytes, self.total, ticket)
+                .ok_or(CommandError::NoRoom(self.total + earlier / 4))?,
             Terms::Fails => {
                 reserve::take_from_loaded(self.upkeep, bytes).ok_or(CommandError::text(CommandError::NO_ROOM))?
             }

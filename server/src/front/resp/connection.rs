@@ -483,7 +483,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
         }
         let _reservation = match buffers.growth(missing) {
             ..reserve::STEP => None,
-            bytes => match reserve::take(&self.engine.node().upkeep, bytes) {
+            bytes => match reserve::take(&self.engine.node().upkeep, bytes, bytes, None) {
                 None => return Ok(false),
                 reservation => reservation,
             },
@@ -495,15 +495,18 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
     /// Waits until the reserve has room for the rest of a request. Otherwise the client gets an error, and
     /// the connection ends, because the rest cannot be decoded.
     async fn await_room(&mut self, missing: usize) -> Result<(), End> {
-        while !self.make_room(missing)? {
-            let Connection { session, engine, buffers: Some(buffers), .. } = self else { break };
-            let room = reserve::wait_for(&engine.node().upkeep, buffers.growth(missing));
-            if !wait_for_request(&session.client, engine, room).await? {
-                buffers.reply.error(CommandError::NO_ROOM);
-                engine.node().telemetry.errors.count("OOM");
-                return Err(End::InOrder);
-            }
+        if self.make_room(missing)? {
+            return Ok(());
         }
+        let Connection { session, engine, buffers: Some(buffers), .. } = self else { return Ok(()) };
+        let mut turn = reserve::Turn::last(&engine.node().upkeep);
+        let room = turn.wait_for(buffers.growth(missing));
+        let Some(_reservation) = wait_for_request(&session.client, engine, room).await? else {
+            buffers.reply.error(CommandError::NO_ROOM);
+            engine.node().telemetry.errors.count("OOM");
+            return Err(End::InOrder);
+        };
+        buffers.make_room(missing);
         Ok(())
     }
 

@@ -8,23 +8,29 @@
 //! 2. Each of the node's buffers has a [budget](crate::base::budget), and [gives way](super::buffers) above
 //!    `maxmemory`.
 //! 3. A large request, reply or result gets a [`Reservation`] before it allocates. If the reserve is short,
-//!    it [waits](wait_for) while the node drops loaded entries, and then fails by itself. A reply
+//!    it waits for its [`Turn`] while the node drops loaded entries, and then fails by itself. A reply
 //!    from another node waits in the same way, but is then read in any case.
-//! 4. A save or a transfer can hold values that have left the store. Above the ceiling, writes and replicas
-//!    [wait](must_wait) until it has freed them.
+//! 4. A save or a transfer can hold values that have left the store, and large replies can hold the keys'
+//!    unused share. Above the ceiling, writes and replicas [wait](must_wait) until this memory is freed.
 //! 5. A client that does not read its replies is disconnected when another one needs their memory.
+//! 6. The allocator's holes lower the ceiling, and it returns its empty pages before resident memory passes it.
+
+mod queue;
+
+pub use queue::Ticket;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use forebay_store::{EvictionScope, UnixMillis};
 use tokio::time::Instant;
 use tracing::warn;
 
+use self::queue::Queue;
 use super::{Upkeep, buffers, eviction};
-use crate::base::memory;
+use crate::base::memory::{self, Resident};
 use crate::core::key_limit::share_of;
 use crate::redis::clients::{Client, Order};
 
@@ -36,7 +42,7 @@ pub const STEP: usize = 1 << 20;
 const HEADROOM_PART: u64 = 8;
 const LEAST_HEADROOM: u64 = 32 << 20;
 
-/// The longest wait for memory that other requests hold.
+/// The longest wait during which no earlier request gets its memory.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
 /// The pause between two checks of a wait.
@@ -47,6 +53,10 @@ pub const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 const UNREAD_FOR: UnixMillis = 1_000;
 const LEAST_UNREAD: usize = 64 << 10;
 
+/// If writes have waited during this many periodic checks, a large reply costs its connection, even if the
+/// client reads a little of it now and then.
+const MOST_EXHAUSTED_CHECKS: u32 = 20;
+
 /// The loaded entries that a wait evicts before it lets other requests run.
 const EVICTIONS_IN_A_ROW: usize = 256;
 
@@ -54,8 +64,13 @@ const EVICTIONS_IN_A_ROW: usize = 256;
 pub(super) struct Reserve {
     /// The bytes of all reservations.
     promised: AtomicU64,
-    /// The requests in [`wait_for`].
-    waiting: AtomicUsize,
+    /// The resident bytes that are not allocated, and that neither the allocator nor the system can take back.
+    holes: AtomicU64,
+    /// True while memory is short, and a large reply waits for its client.
+    has_large_replies: AtomicBool,
+    /// The number of periodic checks in a row that have found memory above the ceiling.
+    exhausted_checks: AtomicU32,
+    queue: Queue,
 }
 
 /// Bytes that the holder is about to allocate. Drop it when they are allocated.
@@ -64,63 +79,95 @@ pub struct Reservation<'u> {
     bytes: u64,
 }
 
-/// Counts a request as waiting.
-struct Waiting<'u>(&'u Reserve);
+/// A request's place among those that wait for memory. Keep it until the request has allocated.
+pub struct Turn<'u> {
+    upkeep: &'u Upkeep,
+    ticket: Ticket,
+    /// True while the request keeps the order of arrival, and has got all that it has waited for.
+    is_regular: bool,
+}
 
-/// Reserves `bytes`, if they fit below the ceiling now. Takes no lock.
-pub fn take(upkeep: &Upkeep, bytes: usize) -> Option<Reservation<'_>> {
-    take_with(upkeep, bytes, 0)
+/// Reserves `bytes` of the `total` that a request needs so far, if they fit below the ceiling now. They must
+/// leave room for an earlier request, and for the keys that a sync may bring.
+pub fn take(upkeep: &Upkeep, bytes: usize, total: usize, ticket: Option<Ticket>) -> Option<Reservation<'_>> {
+    let (core, mut kept) = (&upkeep.core, 0);
+    if ticket != Some(Ticket::LAST_TRY) {
+        kept += upkeep.reserve.queue.kept_from(ticket, total as u64);
+        if core.settings.key_limit.is_syncing() {
+            kept += share_of(core.settings.maxmemory.load(Relaxed)).saturating_sub(core.key_bytes());
+        }
+    }
+    take_below(upkeep, bytes, ceiling(upkeep).saturating_sub(kept))
 }
 
 /// As [`take`], for a caller that cannot wait. Loaded entries count as free, because the next request
 /// evicts them.
 pub fn take_from_loaded(upkeep: &Upkeep, bytes: usize) -> Option<Reservation<'_>> {
-    take_with(upkeep, bytes, upkeep.core.store.bytes(EvictionScope::Loaded))
+    take_below(upkeep, bytes, ceiling(upkeep).saturating_add(upkeep.core.store.bytes(EvictionScope::Loaded)))
 }
 
-fn take_with(upkeep: &Upkeep, bytes: usize, droppable: u64) -> Option<Reservation<'_>> {
+fn take_below(upkeep: &Upkeep, bytes: usize, limit: u64) -> Option<Reservation<'_>> {
     let reservation = Reservation { reserve: &upkeep.reserve, bytes: bytes as u64 };
     let promised = upkeep.reserve.promised.fetch_add(reservation.bytes, Relaxed) + reservation.bytes;
-    if (memory::used() + promised).saturating_sub(droppable) > ceiling(upkeep) {
-        return None;
-    }
-    // The allocator may not use its empty pages for a block of this size.
-    if bytes > STEP && memory::resident() + promised > ceiling(upkeep) {
-        memory::give_back(reservation.bytes);
-    }
-    Some(reservation)
+    (memory::used() + promised <= limit).then_some(reservation)
 }
 
-/// Makes room for `bytes`, and waits for memory that is about to be freed. Returns true if they fit, or
-/// if there is more room than before.
-pub async fn wait_for(upkeep: &Upkeep, bytes: usize) -> bool {
-    let (_waiting, deadline, mut has_evicted) = (Waiting::begin(upkeep), Instant::now() + LONGEST_WAIT, false);
-    while take(upkeep, bytes).is_none() {
-        let now = upkeep.core.clock.unix_millis();
-        let is_hopeless = upkeep.core.key_bytes() + bytes as u64 > ceiling(upkeep);
-        if Instant::now() >= deadline || is_hopeless && !upkeep.core.store.has_loaded_entries() {
-            return has_evicted;
-        }
-        if !crate::base::stall::is_on() && eviction::drop_loaded(upkeep, now, EVICTIONS_IN_A_ROW) {
-            has_evicted = true;
-            tokio::task::yield_now().await;
-        } else {
-            buffers::give_way(upkeep, now);
-            tokio::time::sleep(CHECK_INTERVAL).await;
+impl<'u> Turn<'u> {
+    pub fn last(upkeep: &'u Upkeep) -> Turn<'u> {
+        Turn { upkeep, ticket: upkeep.reserve.queue.join_back(), is_regular: true }
+    }
+
+    fn first(upkeep: &'u Upkeep) -> Turn<'u> {
+        Turn { upkeep, ticket: upkeep.reserve.queue.join_front(), is_regular: false }
+    }
+
+    /// Lets [`take`] recognize the request.
+    pub fn ticket(&self) -> Ticket {
+        if self.is_regular { self.ticket } else { Ticket::LAST_TRY }
+    }
+
+    /// Makes room for `bytes`, and waits for memory that is about to be freed.
+    pub async fn wait_for(&mut self, bytes: usize) -> Option<Reservation<'u>> {
+        let (upkeep, queue) = (self.upkeep, &self.upkeep.reserve.queue);
+        let (mut progress, mut deadline) = (queue.progress(), Instant::now() + LONGEST_WAIT);
+        queue.set_need(self.ticket, bytes as u64);
+        loop {
+            if let Some(reservation) = take(upkeep, bytes, bytes, Some(self.ticket)) {
+                return Some(reservation);
+            }
+            if std::mem::replace(&mut progress, queue.progress()) != progress && self.is_regular {
+                deadline = Instant::now() + LONGEST_WAIT;
+            }
+            let is_hopeless = upkeep.core.key_bytes() + bytes as u64 > ceiling_without_holes(upkeep);
+            if Instant::now() >= deadline || is_hopeless && !upkeep.core.store.has_loaded_entries() {
+                self.is_regular = false;
+                return take(upkeep, bytes, bytes, Some(Ticket::LAST_TRY));
+            }
+            free_some(upkeep).await;
         }
     }
-    true
 }
 
-/// Lets the replies that this node forwards [wait](wait_for) for memory. Their commands have run, so they are
-/// never refused.
+/// Drops some loaded entries, or else shrinks the buffers and pauses.
+async fn free_some(upkeep: &Upkeep) {
+    let now = upkeep.core.clock.unix_millis();
+    if !crate::base::stall::is_on() && eviction::drop_loaded(upkeep, now, EVICTIONS_IN_A_ROW) {
+        tokio::task::yield_now().await;
+    } else {
+        buffers::give_way(upkeep, now);
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Lets the replies that this node forwards wait for memory. Their commands have run, so they are never
+/// refused. They go first, because they hold up the link's other replies.
 pub fn pace_forwarded_replies(upkeep: &Arc<Upkeep>) {
     let (Some(cluster), upkeep) = (&upkeep.core.cluster, Arc::downgrade(upkeep)) else { return };
     cluster.peers.pace_large_replies(move |bytes| {
         let upkeep = upkeep.upgrade();
         Box::pin(async move {
             if let Some(upkeep) = upkeep {
-                wait_for(&upkeep, bytes).await;
+                Turn::first(&upkeep).wait_for(bytes).await;
             }
         })
     });
@@ -130,7 +177,7 @@ pub fn pace_forwarded_replies(upkeep: &Arc<Upkeep>) {
 /// `is_saving` is true while a save makes progress.
 pub fn must_wait(upkeep: &Upkeep, is_saving: bool) -> bool {
     let is_passing = is_saving || upkeep.core.store.has_lent() || upkeep.core.reclaimer.pending() > 0;
-    is_passing && is_exhausted(upkeep)
+    (is_passing || upkeep.reserve.has_large_replies.load(Relaxed)) && is_exhausted(upkeep)
 }
 
 /// True if memory is above the ceiling.
@@ -142,24 +189,42 @@ pub fn is_exhausted(upkeep: &Upkeep) -> bool {
 pub fn is_short(upkeep: &Upkeep) -> bool {
     let needed = memory::used().saturating_sub(upkeep.core.store.bytes(EvictionScope::Loaded));
     let maxmemory = upkeep.core.settings.maxmemory.load(Relaxed);
-    maxmemory > 0 && needed > maxmemory + excess_of_keys(upkeep, maxmemory)
+    // Keys above their share don't shrink the buffers.
+    maxmemory > 0 && needed > maxmemory + upkeep.core.key_bytes().saturating_sub(share_of(maxmemory))
+}
+
+/// Takes note of a periodic measurement.
+pub(super) fn note_resident(upkeep: &Upkeep, resident: &Resident) {
+    upkeep.reserve.holes.store(resident.program - resident.code + resident.holes, Relaxed);
+    let mark = ceiling_without_holes(upkeep);
+    memory::return_empty_pages_above(Some(mark).filter(|mark| resident.total > mark / 2));
 }
 
 /// The periodic check: frees buffers while the reserve is short.
 pub(super) fn check(upkeep: &Upkeep) {
-    let now = upkeep.core.clock.unix_millis();
-    if is_short(upkeep) {
+    let (now, reserve, is_short) = (upkeep.core.clock.unix_millis(), &upkeep.reserve, is_short(upkeep));
+    if is_short {
         buffers::give_way(upkeep, now);
     }
-    let is_needed = upkeep.reserve.waiting.load(Relaxed) > 0 || is_exhausted(upkeep);
-    if is_needed && !upkeep.core.store.has_loaded_entries() {
-        close_slow_readers(upkeep, now);
+    let has_large_replies = is_short && upkeep.clients.all().iter().any(|client| has_large_reply(client));
+    reserve.has_large_replies.store(has_large_replies, Relaxed);
+    let checks = if is_exhausted(upkeep) { reserve.exhausted_checks.load(Relaxed).saturating_add(1) } else { 0 };
+    reserve.exhausted_checks.store(checks, Relaxed);
+    if (checks > 0 || !reserve.queue.is_empty()) && !upkeep.core.store.has_loaded_entries() {
+        let has_stalled =
+            |client: &Client| client.unsent.stalled_for(now) >= UNREAD_FOR && client.memory() >= LEAST_UNREAD;
+        close_slow_readers(upkeep, |client| {
+            has_stalled(client) || checks > MOST_EXHAUSTED_CHECKS && has_large_reply(client)
+        });
     }
 }
 
+fn has_large_reply(client: &Client) -> bool {
+    client.unsent.bytes() >= STEP
+}
+
 /// Closes the connections with the most unread bytes: one, or as many as bring memory below the ceiling.
-fn close_slow_readers(upkeep: &Upkeep, now: UnixMillis) {
-    let is_slow = |client: &Client| client.unsent.stalled_for(now) >= UNREAD_FOR && client.memory() >= LEAST_UNREAD;
+fn close_slow_readers(upkeep: &Upkeep, is_slow: impl Fn(&Client) -> bool) {
     let mut slow: Vec<_> = upkeep.clients.all().into_iter().filter(|client| is_slow(client)).collect();
     slow.sort_by_cached_key(|client| client.memory());
     let mut excess = memory::used().saturating_sub(ceiling(upkeep)).max(1);
@@ -171,11 +236,18 @@ fn close_slow_readers(upkeep: &Upkeep, now: UnixMillis) {
     }
 }
 
-/// The most allocated bytes.
+/// The most allocated bytes. Holes beyond half of the headroom count against it, but it stays at or above
+/// `maxmemory`, because some holes never close.
 fn ceiling(upkeep: &Upkeep) -> u64 {
+    let headroom = headroom(upkeep.core.settings.maxmemory.load(Relaxed));
+    let holes = upkeep.reserve.holes.load(Relaxed).saturating_sub(headroom / 2);
+    ceiling_without_holes(upkeep).saturating_sub(holes.min(headroom))
+}
+
+fn ceiling_without_holes(upkeep: &Upkeep) -> u64 {
     match upkeep.core.settings.maxmemory.load(Relaxed) {
         0 => u64::MAX,
-        limit => limit.saturating_add(headroom(limit) + excess_of_keys(upkeep, limit)),
+        limit => limit.max(upkeep.core.key_bytes()).saturating_add(headroom(limit)),
     }
 }
 
@@ -184,26 +256,14 @@ pub(super) fn headroom(maxmemory: u64) -> u64 {
     (maxmemory / HEADROOM_PART).max(LEAST_HEADROOM)
 }
 
-/// Keys above their share take nothing from the reserve, so that they hold up no reads.
-fn excess_of_keys(upkeep: &Upkeep, maxmemory: u64) -> u64 {
-    upkeep.core.key_bytes().saturating_sub(share_of(maxmemory))
-}
-
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         self.reserve.promised.fetch_sub(self.bytes, Relaxed);
     }
 }
 
-impl<'u> Waiting<'u> {
-    fn begin(upkeep: &'u Upkeep) -> Waiting<'u> {
-        upkeep.reserve.waiting.fetch_add(1, Relaxed);
-        Waiting(&upkeep.reserve)
-    }
-}
-
-impl Drop for Waiting<'_> {
+impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, Relaxed);
+        self.upkeep.reserve.queue.leave(self.ticket, self.is_regular);
     }
 }

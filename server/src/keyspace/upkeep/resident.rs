@@ -10,7 +10,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Upkeep, compaction};
+use super::{Upkeep, compaction, reserve};
 use crate::base::memory;
 use crate::base::memory::Resident;
 use crate::core::turns::TIME_SLICE;
@@ -59,6 +59,9 @@ const CHECKS_UNTIL_RETURN: u32 = 10;
 /// all the time, and fill many of them again.
 const CHECKS_UNTIL_COMPACTION: u32 = 20;
 
+/// Near the limit, this many checks lie between two trims of the threads' pages.
+const CHECKS_UNTIL_TRIM: u32 = 10;
+
 /// The room for each kind of resident memory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Room {
@@ -78,6 +81,8 @@ pub(super) struct Check {
     with_empty_pages: u32,
     /// The number of checks in a row that have found no compaction under way.
     without_compaction: u32,
+    /// The number of checks that must pass before the next trim.
+    until_trim: u32,
 }
 
 impl Check {
@@ -86,6 +91,12 @@ impl Check {
         let resident = compaction::resident(upkeep);
         let room = Room::of(upkeep, &resident);
         withhold(upkeep, room, &resident);
+        reserve::note_resident(upkeep, &resident);
+        self.until_trim = self.until_trim.saturating_sub(1);
+        if self.until_trim == 0 && room.is_some_and(|room| resident.total > Room::lowest_mark(room.limit)) {
+            self.until_trim = CHECKS_UNTIL_TRIM;
+            memory::request_trim();
+        }
         let excess = room.map_or(0, |room| room.excess(&resident));
         self.without_compaction =
             if upkeep.compactions.running() { 0 } else { self.without_compaction.saturating_add(1) };
@@ -198,7 +209,7 @@ mod tests {
     const PROGRAM: u64 = 30 * MIB;
 
     fn resident(total: u64, empty: u64) -> Resident {
-        Resident { total, program: PROGRAM, empty, holes: 0 }
+        Resident { total, program: PROGRAM, code: 0, empty, holes: 0 }
     }
 
     #[test]

@@ -27,7 +27,7 @@ const OVERSHOOT: u64 = 16;
 /// True if so much memory is allocated that loaded entries must go.
 #[inline]
 pub(crate) fn is_tight(upkeep: &Upkeep) -> bool {
-    upkeep.core.settings.memory_budget().is_some_and(|budget| memory::used() > budget)
+    upkeep.core.settings.reaches_memory_budget(memory::used())
 }
 
 /// Frees memory while it [is tight](is_tight): loaded entries first, and then the node's buffers.
