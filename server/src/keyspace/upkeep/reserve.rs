@@ -42,6 +42,9 @@ pub const STEP: usize = 1 << 20;
 const HEADROOM_PART: u64 = 8;
 const LEAST_HEADROOM: u64 = 32 << 20;
 
+/// One part in this many of the headroom is kept for scripts and transactions, which cannot wait.
+const URGENT_PART: u64 = 4;
+
 /// The longest wait during which no earlier request gets its memory.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
@@ -88,13 +91,14 @@ pub struct Turn<'u> {
 }
 
 /// Reserves `bytes` of the `total` that a request needs so far, if they fit below the ceiling now. They must
-/// leave room for an earlier request, and for the keys that a sync may bring.
+/// leave room for an earlier request, for those that cannot wait, and for the keys that a sync may bring.
 pub fn take(upkeep: &Upkeep, bytes: usize, total: usize, ticket: Option<Ticket>) -> Option<Reservation<'_>> {
     let (core, mut kept) = (&upkeep.core, 0);
     if ticket != Some(Ticket::LAST_TRY) {
-        kept += upkeep.reserve.queue.kept_from(ticket, total as u64);
+        let maxmemory = core.settings.maxmemory.load(Relaxed);
+        kept = upkeep.reserve.queue.kept_from(ticket, total as u64) + headroom(maxmemory) / URGENT_PART;
         if core.settings.key_limit.is_syncing() {
-            kept += share_of(core.settings.maxmemory.load(Relaxed)).saturating_sub(core.key_bytes());
+            kept += share_of(maxmemory).saturating_sub(core.key_bytes());
         }
     }
     take_below(upkeep, bytes, ceiling(upkeep).saturating_sub(kept))
@@ -103,7 +107,8 @@ pub fn take(upkeep: &Upkeep, bytes: usize, total: usize, ticket: Option<Ticket>)
 /// As [`take`], for a caller that cannot wait. Loaded entries count as free, because the next request
 /// evicts them.
 pub fn take_from_loaded(upkeep: &Upkeep, bytes: usize) -> Option<Reservation<'_>> {
-    take_below(upkeep, bytes, ceiling(upkeep).saturating_add(upkeep.core.store.bytes(EvictionScope::Loaded)))
+    let loaded = upkeep.core.store.bytes(EvictionScope::Loaded);
+    take_below(upkeep, bytes, ceiling_without_holes(upkeep).saturating_add(loaded))
 }
 
 fn take_below(upkeep: &Upkeep, bytes: usize, limit: u64) -> Option<Reservation<'_>> {
