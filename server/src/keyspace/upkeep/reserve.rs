@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use forebay_store::{EvictionScope, UnixMillis};
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use self::queue::Queue;
 use super::{Upkeep, buffers, eviction};
@@ -42,11 +42,15 @@ pub const STEP: usize = 1 << 20;
 const HEADROOM_PART: u64 = 8;
 const LEAST_HEADROOM: u64 = 32 << 20;
 
-/// One part in this many of the headroom is kept for scripts and transactions, which cannot wait.
+/// A request that cannot wait may exceed the ceiling by one part in this many of the headroom.
 const URGENT_PART: u64 = 4;
 
 /// The longest wait during which no earlier request gets its memory.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
+
+/// The longest wait of a forwarded reply. It is shorter, because a request at the owner may be waiting for the
+/// memory that the reply holds there.
+const LONGEST_LINK_WAIT: Duration = Duration::from_secs(2);
 
 /// The pause between two checks of a wait.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -91,15 +95,14 @@ pub struct Turn<'u> {
 }
 
 /// Reserves `bytes` of the `total` that a request needs so far, if they fit below the ceiling now. They must
-/// leave room for an earlier request, for those that cannot wait, and for the keys that a sync may bring.
+/// leave room for an earlier request, and for the keys that a sync may bring.
 pub fn take(upkeep: &Upkeep, bytes: usize, total: usize, ticket: Option<Ticket>) -> Option<Reservation<'_>> {
-    let (core, mut kept) = (&upkeep.core, 0);
-    if ticket != Some(Ticket::LAST_TRY) {
-        let maxmemory = core.settings.maxmemory.load(Relaxed);
-        kept = upkeep.reserve.queue.kept_from(ticket, total as u64) + headroom(maxmemory) / URGENT_PART;
-        if core.settings.key_limit.is_syncing() {
-            kept += share_of(maxmemory).saturating_sub(core.key_bytes());
-        }
+    if ticket == Some(Ticket::LAST_TRY) {
+        return take_below(upkeep, bytes, urgent_ceiling(upkeep));
+    }
+    let (core, mut kept) = (&upkeep.core, upkeep.reserve.queue.kept_from(ticket, total as u64));
+    if core.settings.key_limit.is_syncing() {
+        kept += share_of(core.settings.maxmemory.load(Relaxed)).saturating_sub(core.key_bytes());
     }
     take_below(upkeep, bytes, ceiling(upkeep).saturating_sub(kept))
 }
@@ -107,8 +110,7 @@ pub fn take(upkeep: &Upkeep, bytes: usize, total: usize, ticket: Option<Ticket>)
 /// As [`take`], for a caller that cannot wait. Loaded entries count as free, because the next request
 /// evicts them.
 pub fn take_from_loaded(upkeep: &Upkeep, bytes: usize) -> Option<Reservation<'_>> {
-    let loaded = upkeep.core.store.bytes(EvictionScope::Loaded);
-    take_below(upkeep, bytes, ceiling_without_holes(upkeep).saturating_add(loaded))
+    take_below(upkeep, bytes, urgent_ceiling(upkeep).saturating_add(upkeep.core.store.bytes(EvictionScope::Loaded)))
 }
 
 fn take_below(upkeep: &Upkeep, bytes: usize, limit: u64) -> Option<Reservation<'_>> {
@@ -134,7 +136,8 @@ impl<'u> Turn<'u> {
     /// Makes room for `bytes`, and waits for memory that is about to be freed.
     pub async fn wait_for(&mut self, bytes: usize) -> Option<Reservation<'u>> {
         let (upkeep, queue) = (self.upkeep, &self.upkeep.reserve.queue);
-        let (mut progress, mut deadline) = (queue.progress(), Instant::now() + LONGEST_WAIT);
+        let longest = if self.is_regular { LONGEST_WAIT } else { LONGEST_LINK_WAIT };
+        let (mut progress, mut deadline) = (queue.progress(), Instant::now() + longest);
         queue.set_need(self.ticket, bytes as u64);
         loop {
             if let Some(reservation) = take(upkeep, bytes, bytes, Some(self.ticket)) {
@@ -146,6 +149,8 @@ impl<'u> Turn<'u> {
             let is_hopeless = upkeep.core.key_bytes() + bytes as u64 > ceiling_without_holes(upkeep);
             if Instant::now() >= deadline || is_hopeless && !upkeep.core.store.has_loaded_entries() {
                 self.is_regular = false;
+                let (used, holes) = (memory::used(), upkeep.reserve.holes.load(Relaxed));
+                debug!(bytes, used, holes, "a request has waited in vain for memory");
                 return take(upkeep, bytes, bytes, Some(Ticket::LAST_TRY));
             }
             free_some(upkeep).await;
@@ -247,6 +252,12 @@ fn ceiling(upkeep: &Upkeep) -> u64 {
     let headroom = headroom(upkeep.core.settings.maxmemory.load(Relaxed));
     let holes = upkeep.reserve.holes.load(Relaxed).saturating_sub(headroom / 2);
     ceiling_without_holes(upkeep).saturating_sub(holes.min(headroom))
+}
+
+/// The ceiling for scripts and transactions, and for a request that has waited in vain. Clients that do not
+/// read can fill the ordinary one for a second.
+fn urgent_ceiling(upkeep: &Upkeep) -> u64 {
+    ceiling(upkeep).saturating_add(headroom(upkeep.core.settings.maxmemory.load(Relaxed)) / URGENT_PART)
 }
 
 fn ceiling_without_holes(upkeep: &Upkeep) -> u64 {
