@@ -26,10 +26,11 @@ use std::time::Duration;
 
 use forebay_store::{EvictionScope, UnixMillis};
 use tokio::time::Instant;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use self::queue::Queue;
 use super::{Upkeep, buffers, eviction};
+use crate::base::log_limit::LogLimit;
 use crate::base::memory::{self, Resident};
 use crate::core::key_limit::share_of;
 use crate::redis::clients::{Client, Order};
@@ -78,6 +79,7 @@ pub(super) struct Reserve {
     /// The number of periodic checks in a row that have found memory above the ceiling.
     exhausted_checks: AtomicU32,
     queue: Queue,
+    warnings: LogLimit<4>,
 }
 
 /// Bytes that the holder is about to allocate. Drop it when they are allocated.
@@ -149,8 +151,10 @@ impl<'u> Turn<'u> {
             let is_hopeless = upkeep.core.key_bytes() + bytes as u64 > ceiling_without_holes(upkeep);
             if Instant::now() >= deadline || is_hopeless && !upkeep.core.store.has_loaded_entries() {
                 self.is_regular = false;
-                let (used, holes) = (memory::used(), upkeep.reserve.holes.load(Relaxed));
-                debug!(bytes, used, holes, "a request has waited in vain for memory");
+                if upkeep.reserve.warnings.allows(std::time::Instant::now()) {
+                    let (used, holes) = (memory::used(), upkeep.reserve.holes.load(Relaxed));
+                    warn!(bytes, used, holes, "a large request or reply has waited in vain for memory");
+                }
                 return take(upkeep, bytes, bytes, Some(Ticket::LAST_TRY));
             }
             free_some(upkeep).await;

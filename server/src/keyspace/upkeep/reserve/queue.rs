@@ -32,19 +32,18 @@ impl Ticket {
 
 impl Queue {
     pub(super) fn join_back(&self) -> Ticket {
-        self.join(VecDeque::push_back)
+        self.join_at(usize::MAX)
     }
 
     pub(super) fn join_front(&self) -> Ticket {
-        self.join(VecDeque::push_front)
+        self.join_at(0)
     }
 
-    fn join(&self, push: fn(&mut VecDeque<(Ticket, u64)>, (Ticket, u64))) -> Ticket {
-        let mut waiting = self.0.lock();
-        waiting.issued += 1;
-        let ticket = Ticket(waiting.issued);
-        push(&mut waiting.requests, (ticket, 0));
-        ticket
+    fn join_at(&self, place: usize) -> Ticket {
+        let Waiting { requests, issued, .. } = &mut *self.0.lock();
+        *issued += 1;
+        requests.insert(place.min(requests.len()), (Ticket(*issued), 0));
+        Ticket(*issued)
     }
 
     pub(super) fn set_need(&self, ticket: Ticket, bytes: u64) {
