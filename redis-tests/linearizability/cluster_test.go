@@ -30,6 +30,8 @@ type portNode struct {
 // A port is the Postgres port of a node or a sidecar.
 type port struct {
 	sql, metrics string
+	// Only for a sidecar.
+	sidecar *process
 }
 
 // The counters of a port.
@@ -78,7 +80,8 @@ func (c *cluster) startSidecar(t *testing.T, name string, nodes ...*portNode) po
 	for _, n := range nodes {
 		args = append(args, "--cache", "redis://"+loopback(n.resp))
 	}
-	newProcess(t, name, args...).start()
+	p.sidecar = newProcess(t, name, args...)
+	p.sidecar.start()
 	eventually(t, name+" can use the cache", p.hasCache)
 	return p
 }

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -46,6 +47,8 @@ var scenarios = []struct {
 	{"held_feed", true, (*workload).holdFeed},
 	{"paused_feed", false, (*workload).pauseFeed},
 	{"node_kills_with_held_feed", false, (*workload).killNodeWithHeldFeed},
+	{"paused_sidecar", false, (*workload).pauseReaders},
+	{"paused_nodes", false, (*workload).pauseNode},
 }
 
 // A workload has readers at one port, and a writer at each of three other ports.
@@ -198,6 +201,26 @@ func (w *workload) killNode(round int) {
 	victim.start()
 	victim.awaitReady()
 	w.awaitCommits()
+}
+
+// pauseReaders stops the readers' sidecar while it has local copies and a lease.
+func (w *workload) pauseReaders(int) {
+	w.note("pausing the readers' sidecar")
+	w.readers.sidecar.signal(syscall.SIGSTOP)
+	w.awaitCommits()
+	w.note("resuming it")
+	w.readers.sidecar.signal(syscall.SIGCONT)
+}
+
+// pauseNode cuts the readers' sidecar off from the node of its local copies in one of the rounds.
+func (w *workload) pauseNode(round int) {
+	victim := w.cluster.nodes[round%nodeCount]
+	w.note("pausing node %d", round%nodeCount)
+	victim.signal(syscall.SIGSTOP)
+	w.awaitCommits()
+	w.note("resuming it")
+	victim.signal(syscall.SIGCONT)
+	w.cluster.awaitSettled()
 }
 
 // loadInBulk commits a large transaction, which the feed must decode before any later commit.

@@ -76,6 +76,19 @@ impl Port {
         replies
     }
 
+    /// Repeats the read until a sidecar's local copy answers it, and returns that answer.
+    #[track_caller]
+    pub fn await_local_hit(&self, client: &mut Client, sql: &str) -> String {
+        let mut answer = String::new();
+        let is_local = || {
+            let before = self.figure("local_hits_total");
+            answer = client.sql(sql);
+            self.figure("local_hits_total") > before
+        };
+        assert!(eventually(LEARNING_TIME, is_local), "{sql} is never a local hit");
+        answer
+    }
+
     /// Asserts that Postgres answers the request several times, and returns the last answer.
     #[track_caller]
     pub fn assert_relayed(&self, client: &mut Client, request: impl Into<Request>) -> Replies {

@@ -7,6 +7,7 @@ mod ddl;
 mod derived;
 mod handover;
 mod learned;
+mod local_copies;
 mod sqlite;
 mod switchovers;
 mod sync;

@@ -7,10 +7,12 @@
 //! | `commits` | a commit that has returned is visible, and time does not go back |
 //! | `logins`, `limits` | authentication, and the limits on input and memory |
 //! | `sidecar` | no statement depends on the nodes |
+//! | `local_copies` | a sidecar's hit stays on the host, and is as fresh as any other |
 
 mod commits;
 mod conversations;
 mod limits;
+mod local_copies;
 mod logins;
 mod results;
 mod sessions;

@@ -3,15 +3,19 @@
 //!
 //! | Request | Reply |
 //! |---|---|
-//! | `READ key` | a [`WireResult`](forebay_origin::WireResult), after a load if necessary; or a bypass |
+//! | `READ key [holder]` | a [`WireResult`](forebay_origin::WireResult), after a load if necessary; or a bypass. A result that a holder may not keep comes in an array |
 //! | `OFFER key definition refusal` | `OK` if the query is cached; or a bypass. It counts towards the query's admission |
-//! | `SYNC` | the position up to which all commits have taken effect, after a barrier |
-//! | `COMMIT` | the same; or 0 if the feed is behind, and the nodes bypass their entries |
+//! | `SYNC [holder]` | the position up to which all commits have taken effect, after a barrier, and the holder's lease in milliseconds |
+//! | `COMMIT` | that position; or 0 if the feed is behind, and the nodes bypass their entries |
 //! | `FACTS version mode` | the [`ClusterFacts`](facts::ClusterFacts) as JSON |
 //! | `ASIDE json` | 1 if the feed has stepped aside for an [`AsideRequest`](forebay_origin::AsideRequest), 0 if it need not |
+//! | `HOLD` | the name of a new holder of [local copies](crate::local) |
+//! | `CHANGES holder confirmed hits` | the holder's invalidations after the first `confirmed` ones. `hits` is JSON |
+//! | `RELEASE holder` | `OK` |
 //!
 //! A *bypass* is that of `FOREBAY.QUERY`: four strings, of which the third is a pause in
-//! milliseconds.
+//! milliseconds. A request for a holder that has ended gets the error `NOHOLDER`, and one at another node than
+//! the holder's gets `ELSEWHERE`.
 //!
 //! | module | content |
 //! |---|---|
@@ -31,6 +35,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 pub const COMMAND: &[u8] = b"FOREBAY.PORT";
+
+const ELSEWHERE: &[u8] = b"ELSEWHERE";
 
 /// The most links that are kept while nothing uses them.
 const MAX_IDLE_LINKS: usize = 64;
@@ -57,6 +63,8 @@ pub enum Urgency {
     Optional,
     /// It keeps trying until its caller gives up.
     Needed,
+    /// The node delays its answer on purpose, so only the caller's time limit shows a silence.
+    LongPoll,
 }
 
 pub(crate) struct Cluster {
@@ -72,9 +80,16 @@ pub(crate) enum Answer<'r> {
     Ok,
     Value(&'r [u8]),
     Number(u64),
+    Strings(BulkStrings<'r>),
     Bypass(Duration),
+    /// The request's holder has ended, or its node was not found.
+    NoHolder,
     Error(&'r [u8]),
 }
+
+/// The elements of an array.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct BulkStrings<'r>(&'r [u8]);
 
 impl Cluster {
     pub(crate) fn new(open: Box<dyn Fn() -> Box<dyn Link> + Send + Sync>) -> Cluster {
@@ -112,11 +127,24 @@ impl<'r> Answer<'r> {
             b'$' => Answer::Value(string?),
             b'+' => Answer::Ok,
             b':' => Answer::Number(head.number()?.try_into().ok()?),
+            b'-' if head.text.starts_with(b"NOHOLDER") || head.text.starts_with(ELSEWHERE) => Answer::NoHolder,
             b'-' => Answer::Error(head.text),
-            _ => {
-                let pause = std::iter::from_fn(|| ReplyHead::take(&mut reply)?.1).nth(2)?;
-                Answer::Bypass(Duration::from_millis(str::from_utf8(pause).ok()?.parse().ok()?))
+            _ if BulkStrings(reply).next() == Some(b"bypass") => {
+                Answer::Bypass(Duration::from_millis(number_in(BulkStrings(reply).nth(2)?)?))
             }
+            _ => Answer::Strings(BulkStrings(reply)),
         })
     }
+}
+
+impl<'r> Iterator for BulkStrings<'r> {
+    type Item = &'r [u8];
+
+    fn next(&mut self) -> Option<&'r [u8]> {
+        ReplyHead::take(&mut self.0)?.1
+    }
+}
+
+pub(crate) fn number_in(text: &[u8]) -> Option<u64> {
+    str::from_utf8(text).ok()?.parse().ok()
 }

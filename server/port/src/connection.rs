@@ -21,8 +21,9 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
 use crate::Shared;
 use crate::cancel::Registration;
-use crate::conversation::{Conversation, Findings};
+use crate::conversation::{Conversation, Findings, Stop};
 use crate::message::{self, InvalidLength};
+use crate::session::IN_TRANSACTION;
 use side::Side;
 
 pub(crate) struct Connection {
@@ -115,15 +116,55 @@ impl Connection {
         }
         loop {
             let (may_answer, input) = (!self.client.is_full() && !self.server.has_ended, &mut self.client.input);
-            let Some(read) = self.conversation.take_requests(input, &mut self.server.output, may_answer)? else {
-                // The requests are still in the output, because only `poll_input` writes it.
-                if self.conversation.migration.must_ask() {
-                    Box::pin(self.conversation.migration.step_aside(&self.shared)).await;
+            match self.conversation.take_requests(input, &mut self.server.output, may_answer)? {
+                Some(Stop::Read(read)) => self.answer(read).await?,
+                Some(Stop::Boundary(boundary)) => {
+                    self.conversation.answer_boundary(boundary, input, &mut self.client.output)
                 }
-                return Ok(());
-            };
-            self.answer(read).await?;
+                Some(Stop::DeferredBegin) => Box::pin(self.begin_at_postgres()).await?,
+                None => break,
+            }
         }
+        // The requests are still in the output, because only `poll_input` writes it.
+        if self.conversation.migration.must_ask() {
+            Box::pin(self.conversation.migration.step_aside(&self.shared)).await;
+        }
+        Ok(())
+    }
+
+    /// Begins the deferred transaction, if there is one. A failure ends the connection, because the client's next
+    /// statements would each commit.
+    async fn begin_at_postgres(&mut self) -> Result<(), InvalidLength> {
+        if !self.conversation.has_deferred_begin() {
+            return Ok(());
+        }
+        self.conversation.send_deferred_begin(&mut self.server.output);
+        self.await_probe().await?;
+        if !self.server.has_ended
+            && !(self.conversation.is_quiet() && self.conversation.session.status == IN_TRANSACTION)
+        {
+            message::put_fatal(
+                &mut self.client.output,
+                "08006",
+                "terminating connection, because Postgres has refused BEGIN",
+                "",
+            );
+            (self.server.has_ended, self.server.is_broken) = (true, true);
+        }
+        Ok(())
+    }
+
+    /// Waits for the replies to the port's own statement.
+    async fn await_probe(&mut self) -> Result<(), InvalidLength> {
+        while self.conversation.is_probing() && !self.server.has_ended {
+            poll_fn(|context| {
+                self.server.poll_write(context);
+                if self.server.poll_read(context) { Poll::Ready(()) } else { Poll::Pending }
+            })
+            .await;
+            self.take_replies().await?;
+        }
+        Ok(())
     }
 
     /// Writes and reads. Returns true if there is new input, and false if the connection is over.

@@ -13,7 +13,9 @@
 //! | `requests`, `replies` | the two directions |
 //! | `names` | the prepared statements and the portals |
 //! | `read` | the messages of a read that the port may answer, and its reply |
+//! | `deferred` | a transaction that Postgres has not begun yet |
 
+mod deferred;
 mod names;
 pub(crate) mod read;
 mod replies;
@@ -33,6 +35,7 @@ use crate::statement::Statement;
 use crate::texts::Variant;
 use names::Names;
 pub(crate) use replies::Findings;
+pub(crate) use requests::Stop;
 
 /// The most requests whose replies are outstanding. At this number, the port stops reading from the
 /// client. Postgres has flushed some replies long before.
@@ -72,6 +75,8 @@ pub(crate) struct Conversation {
     has_migrated: bool,
     /// A read that the cache has not answered, until its messages are passed on.
     declined: Option<read::Declined>,
+    /// The text of a `BEGIN` that the port has answered, and that Postgres has not got.
+    deferred: Option<Box<str>>,
 }
 
 /// A request that Postgres has not finished answering.
@@ -154,6 +159,7 @@ impl Conversation {
             is_lost: false,
             has_migrated: false,
             declined: None,
+            deferred: None,
         }
     }
 
@@ -185,10 +191,15 @@ impl Conversation {
 
     /// Asks Postgres for the facts of the session. The conversation must be quiet.
     pub(crate) fn probe(&mut self, to_server: &mut BytesMut) {
+        self.run_own(SessionFacts::query(), to_server);
+    }
+
+    /// Runs a statement whose replies the client does not get.
+    fn run_own(&mut self, sql: &str, to_server: &mut BytesMut) {
         let messages: [(Request, u8, &[&[u8]]); 6] = [
             // A probe that was cancelled has left its statement behind.
             (Request::Close, b'C', &[b"S", PROBE]),
-            (Request::Parse, b'P', &[PROBE, SessionFacts::query().as_bytes(), &[0; 3]]),
+            (Request::Parse, b'P', &[PROBE, sql.as_bytes(), &[0; 3]]),
             (Request::Bind, b'B', &[PROBE, PROBE, &[0; 6]]),
             (Request::Execute, b'E', &[PROBE, &[0; 4]]),
             (Request::Close, b'C', &[b"P", PROBE]),

@@ -14,6 +14,7 @@
 //!    would wait for more than a moment goes to Postgres.
 //! 5. A barrier lasts for [`BARRIER_LIFETIME`] from its start. A commit that cannot reach a node
 //!    waits for longer than that, so no port misses it, even at a node that was paused or cut off.
+//! 6. Each barrier also brings the [local copies](crate::local) up to date, or else they are dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -25,7 +26,7 @@ use tokio::sync::Notify;
 
 use crate::Shared;
 use crate::cluster::facts::PortSwitches;
-use crate::cluster::{Answer, COMMAND, Urgency};
+use crate::cluster::{Answer, COMMAND, Urgency, number_in};
 use crate::moment::Moment;
 
 /// The longest time that a read waits for a barrier, counted from the barrier's start.
@@ -166,7 +167,7 @@ impl Shared {
 
     /// Makes sure that a barrier will cover these signs. Returns the start of the barrier under
     /// way.
-    fn request_barrier(self: &Arc<Self>, signs: u64) -> Instant {
+    pub(crate) fn request_barrier(self: &Arc<Self>, signs: u64) -> Instant {
         let mut running = self.freshness.running.lock();
         let running = running.get_or_insert_with(|| {
             tokio::spawn(Arc::clone(self).run_barriers());
@@ -179,20 +180,39 @@ impl Shared {
     async fn run_barriers(self: Arc<Self>) {
         let (freshness, mut reply) = (&self.freshness, Vec::new());
         loop {
-            let (signs, began) = (freshness.signs.load(SeqCst), Instant::now());
-            self.counters.barriers.fetch_add(1, Relaxed);
-            let answer = self.cluster.call(&[COMMAND, b"SYNC"], Urgency::Optional, BARRIER_TIMEOUT, &mut reply).await;
-            let is_passed = matches!(answer, Ok(Answer::Number(_)));
-            match answer {
-                Ok(Answer::Number(position)) => freshness.pass(began, signs, position),
-                Ok(_) => tokio::time::sleep(RETRY_PAUSE).await,
-                Err(_) => self.facts.note_silence(),
-            }
+            let is_passed = self.run_barrier(&mut reply).await;
             let mut running = freshness.running.lock();
             let covered = freshness.covered.load(SeqCst);
             *running = running.take().filter(|it| is_passed && it.wanted > covered);
             let Some(next) = running.as_mut() else { return };
             next.began = Instant::now();
         }
+    }
+
+    /// False if the next barrier should wait until a read asks for it.
+    async fn run_barrier(&self, reply: &mut Vec<u8>) -> bool {
+        let (signs, began, holder) = (self.freshness.signs.load(SeqCst), Instant::now(), self.local.holder());
+        self.counters.barriers.fetch_add(1, Relaxed);
+        let request = [COMMAND, b"SYNC", holder.as_ref().map_or(&[], |holder| &holder.name)];
+        let request = &request[..2 + usize::from(holder.is_some())];
+        match self.cluster.call(request, Urgency::Optional, BARRIER_TIMEOUT, reply).await {
+            Ok(Answer::Strings(strings))
+                if let mut numbers = strings.clone().map_while(number_in)
+                    && let Some((position, lease)) = numbers.next().zip(numbers.next()) =>
+            {
+                if let Some(holder) = &holder {
+                    holder.renew(began, Duration::from_millis(lease));
+                }
+                self.freshness.pass(began, signs, position);
+                return true;
+            }
+            Ok(Answer::NoHolder) if let Some(holder) = &holder => {
+                holder.fail();
+                return true;
+            }
+            Ok(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(_) => self.facts.note_silence(),
+        }
+        false
     }
 }

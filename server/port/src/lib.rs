@@ -24,6 +24,7 @@
 //! | `migration` | lets the feed step aside for DDL |
 //! | `texts` | what all connections know about a read |
 //! | `cluster`, `freshness` | the requests to the cluster, and the barriers |
+//! | `local` | a sidecar's copies of results, and their lease |
 //! | `moment` | a time that threads share |
 
 #![forbid(unsafe_code)]
@@ -34,6 +35,7 @@ mod connection;
 mod conversation;
 mod freshness;
 mod listener;
+mod local;
 mod login;
 mod message;
 mod migration;
@@ -62,6 +64,8 @@ pub struct PortConfig {
     pub tls: Option<PortTls>,
     pub threads: usize,
     pub max_clients: usize,
+    /// The most bytes of local copies. 0 for none.
+    pub local_memory: usize,
     pub counters: Arc<PortCounters>,
 }
 
@@ -80,6 +84,9 @@ pub struct PortCounters {
     pub connections: AtomicU64,
     /// The reads that the cache has answered, with or without a load.
     pub hits: AtomicU64,
+    /// Those of them that a local copy has answered, and the bytes of all copies.
+    pub local_hits: AtomicU64,
+    pub local_bytes: AtomicU64,
     /// The statements that Postgres has run for clients.
     pub relayed: AtomicU64,
     /// The queries of the port for the role and the settings of a connection.
@@ -101,6 +108,7 @@ struct Shared {
     cluster: cluster::Cluster,
     facts: cluster::facts::Facts,
     freshness: freshness::Freshness,
+    local: local::LocalCopies,
     sessions: session::KnownSessions,
     texts: texts::Texts,
     hosts: login::Hosts,
@@ -109,9 +117,9 @@ struct Shared {
 }
 
 impl Shared {
-    fn new(PortConfig { upstream, links, tls, counters, .. }: PortConfig) -> Shared {
+    fn new(PortConfig { upstream, links, tls, local_memory, counters, .. }: PortConfig) -> Shared {
         let (facts, freshness, sessions, texts, hosts, cancels) = Default::default();
-        let cluster = cluster::Cluster::new(links);
-        Shared { upstream, tls, cluster, facts, freshness, sessions, texts, hosts, cancels, counters }
+        let (cluster, local) = (cluster::Cluster::new(links), local::LocalCopies::new(local_memory));
+        Shared { upstream, tls, cluster, facts, freshness, local, sessions, texts, hosts, cancels, counters }
     }
 }

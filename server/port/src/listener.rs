@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use forebay_origin::{ByteStream, Hop};
 use forebay_tasks::Supervisor;
+use futures_util::future::join;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::runtime::{Builder, Handle};
@@ -19,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use crate::login::{Peer, log_in};
-use crate::{PortConfig, Shared, cluster};
+use crate::{PortConfig, Shared, cluster, local};
 
 /// The time limit of a login, as Postgres' default of `authentication_timeout`.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -106,7 +107,7 @@ impl Port {
         }
         first.spawn(async move {
             let mut supervisor = Supervisor::new("postgres-port");
-            while supervisor.run(cluster::facts::poll(&shared)).await.is_err() {}
+            while supervisor.run(join(cluster::facts::poll(&shared), local::hold(&shared))).await.is_err() {}
         });
         Ok(Port { acceptor, stopped })
     }
@@ -116,6 +117,13 @@ impl Port {
     pub async fn drain(&self) {
         self.acceptor.closing.cancel();
         self.when_unused().await;
+    }
+
+    /// Drops the local copies, so that no commit waits for their lease. Call it before the process exits.
+    pub async fn release_local_copies(&self) {
+        let shared = Arc::clone(&self.acceptor.shared);
+        // The sockets of the links belong to the port's threads.
+        let _ends_anyway = self.acceptor.threads[0].runtime.spawn(async move { local::release(&shared).await }).await;
     }
 
     /// Returns when the port has no connection. It keeps accepting meanwhile.

@@ -18,8 +18,8 @@ use crate::statement::effect::Change;
 const MAX_HISTORIES: usize = 4096;
 
 /// The transaction status in `ReadyForQuery`, outside a transaction and in one that has not failed.
-const IDLE: u8 = b'I';
-const IN_TRANSACTION: u8 = b'T';
+pub(crate) const IDLE: u8 = b'I';
+pub(crate) const IN_TRANSACTION: u8 = b'T';
 
 pub(crate) type History = [u8; 32];
 

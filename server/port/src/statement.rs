@@ -3,10 +3,12 @@
 //! | module | content |
 //! |---|---|
 //! | `effect` | what a text can do to the database and to its session |
+//! | `boundary` | recognizes a plain `BEGIN`, `COMMIT` or `ROLLBACK` |
 //! | `lift` | turns the values in a text into parameters |
 //! | `template` | recognizes a text that was lifted before with other values |
 //! | `parameters` | writes the values of a `Bind` into a key |
 
+mod boundary;
 pub(crate) mod effect;
 mod lift;
 pub(crate) mod parameters;
@@ -22,6 +24,7 @@ use parking_lot::Mutex;
 use crate::cluster::facts::Knowledge;
 use crate::session::History;
 use crate::texts::Texts;
+use boundary::Boundary;
 use effect::Effect;
 use template::LiftedRead;
 
@@ -39,6 +42,7 @@ pub(crate) struct Statement {
     hazards_serial: u64,
     /// `None` unless the cache may have results for it.
     pub(crate) read: Option<Read>,
+    pub(crate) boundary: Option<Boundary>,
     /// The text, if the feed may have to step aside for it.
     pub(crate) ddl: Option<Box<str>>,
     /// Postgres' description of this statement on this connection.
@@ -96,7 +100,12 @@ impl Statement {
             return of_read(templates.lift(text, &tokens, types, reader.texts));
         }
         let effect = Effect::of(&tokens, reader.knowledge.map(|knowledge| &*knowledge.hazards));
-        Arc::new(Statement { ddl: effect.migrates.then(|| ddl(sql)).flatten(), ..Statement::with(effect, serial) })
+        let boundary = Boundary::of(text, &tokens).filter(|_| types.is_empty());
+        Arc::new(Statement {
+            boundary,
+            ddl: effect.migrates.then(|| ddl(sql)).flatten(),
+            ..Statement::with(effect, serial)
+        })
     }
 
     /// A statement on a connection that is only relayed. It may still be about the cached database.
@@ -109,7 +118,7 @@ impl Statement {
     }
 
     fn with(effect: Effect, hazards_serial: u64) -> Statement {
-        Statement { effect, hazards_serial, read: None, ddl: None, description: Mutex::default() }
+        Statement { effect, hazards_serial, read: None, boundary: None, ddl: None, description: Mutex::default() }
     }
 
     /// True if it may now run code that its effect does not account for.
@@ -136,7 +145,8 @@ impl Statement {
     pub(crate) fn weight(&self) -> usize {
         // The description of a read is about as long as its text.
         let of_read = self.read.as_ref().map_or(0, |read| 2 * read.lifted.text.sql.len() + read.lifted.values.len());
-        BYTES_BESIDE_TEXT + of_read + self.ddl.as_ref().map_or(0, |ddl| ddl.len())
+        let text = self.ddl.as_ref().or_else(|| self.boundary.as_ref()?.begin.as_ref());
+        BYTES_BESIDE_TEXT + of_read + text.map_or(0, |text| text.len())
     }
 }
 

@@ -94,11 +94,13 @@ pub enum Guard {
     Signs,
     /// A cached result from beyond the last barrier counts as such a sign.
     Positions,
+    /// A commit waits until no sidecar answers from a local copy that it has outdated.
+    LocalCopies,
 }
 
 impl Guard {
     /// All guards.
-    pub const ALL: [Guard; 37] = [
+    pub const ALL: [Guard; 38] = [
         Guard::Drop,
         Guard::Changes,
         Guard::Floor,
@@ -136,6 +138,7 @@ impl Guard {
         Guard::Bypass,
         Guard::Signs,
         Guard::Positions,
+        Guard::LocalCopies,
     ];
 
     /// The guard's name in `DEBUG GUARD`.
@@ -178,6 +181,7 @@ impl Guard {
             Guard::Bypass => "bypass",
             Guard::Signs => "signs",
             Guard::Positions => "positions",
+            Guard::LocalCopies => "local-copies",
         }
     }
 

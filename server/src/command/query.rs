@@ -22,6 +22,8 @@ pub(crate) const ROWS: &[u8] = b"forebay.rows";
 /// the request comes from a sidecar, or from a node's own port, which needs no `--queries`.
 const OF_SIDECAR: &[u8] = b"sidecar";
 const OF_NODE: &[u8] = b"node";
+/// As [`OF_SIDECAR`], for a sidecar that wants to keep a local copy.
+const OF_HOLDER: &[u8] = b"holder";
 
 /// The second element of a bypass. A text does not show whether its statement writes.
 const EFFECT: &[u8] = b"unknown";
@@ -132,16 +134,32 @@ pub enum PortRequest {
     Commit,
     Facts,
     Aside,
+    Holder(HolderRequest),
+}
+
+/// A request about a sidecar's local copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HolderRequest {
+    Hold,
+    Changes,
+    Release,
 }
 
 /// The requests are those of `server/port/src/cluster.rs`.
 fn port(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let request = match (call.arg(1), call.args.len()) {
-        (b"READ", 3) | (b"OFFER", 5) if is_query_key(call.arg(2)) => return Ok(Flow::PortRead),
-        (b"SYNC", 2) => PortRequest::Sync,
+        (b"READ", 3 | 4) | (b"OFFER", 5) if is_query_key(call.arg(2)) => return Ok(Flow::PortRead),
+        (b"SYNC", 2 | 3) => PortRequest::Sync,
         (b"COMMIT", 2) => PortRequest::Commit,
         (b"FACTS", 4) => PortRequest::Facts,
         (b"ASIDE", 3) => PortRequest::Aside,
+        // The reads at a frontend do not pass one member.
+        (b"HOLD", 2) if call.node.is_frontend() => {
+            return Err(CommandError::text("ERR a frontend serves no local copies"));
+        }
+        (b"HOLD", 2) => PortRequest::Holder(HolderRequest::Hold),
+        (b"CHANGES", 5) => PortRequest::Holder(HolderRequest::Changes),
+        (b"RELEASE", 3) => PortRequest::Holder(HolderRequest::Release),
         _ => return Err(CommandError::Syntax),
     };
     if call.node.is_frontend() {
@@ -159,8 +177,14 @@ pub(crate) fn with_port_args<T>(args: Args<'_>, is_of_node: bool, run: impl FnOn
     let (key, sender) = (args.get(2).unwrap_or_default(), if is_of_node { OF_NODE } else { OF_SIDECAR });
     match args.get(3).zip(args.get(4)) {
         Some((definition, refusal)) => run(Args::from(&[ROWS, key, sender, EFFECT, definition, refusal])),
-        None => run(Args::from(&[ROWS, key, sender])),
+        None => run(Args::from(&[ROWS, key, if holder_of_read(args).is_some() { OF_HOLDER } else { sender }])),
     }
+}
+
+/// The holder that a `READ` of `FOREBAY.PORT` names.
+#[inline]
+pub(crate) fn holder_of_read<'a>(args: Args<'a>) -> Option<&'a [u8]> {
+    args.get(3).filter(|_| args.len() == 4)
 }
 
 fn rows(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
@@ -187,6 +211,10 @@ fn rows(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     let (value, mut digits) = (keyspace.read_string(key)?, Vec::new());
     let value = value.as_ref().map(|value| value.as_bytes(&mut digits));
     if let Some(result) = value.filter(|_| is_of_port) {
+        // The fence may have kept the value of a load out of the store. Its invalidation could come too late.
+        if call.session.run.follows_loads && call.arg(2) == OF_HOLDER {
+            call.reply.array(1);
+        }
         call.reply.bulk(result);
     } else if let Some([columns, rows]) = value.and_then(split_result) {
         call.reply.bulk_array([b"rows", call.arg(2), columns, rows]);

@@ -107,6 +107,8 @@ pub(crate) struct RunState {
     pub(crate) is_in_script: bool,
     /// True while a command runs inside another one.
     pub(crate) is_nested: bool,
+    /// True while a command runs with the results of its loads.
+    pub(crate) follows_loads: bool,
     /// Set while a request runs that has waited for memory.
     pub(crate) reserve_ticket: Option<crate::keyspace::upkeep::reserve::Ticket>,
     /// The results of the earlier runs of a request about scripts. `None` between requests.

@@ -2,6 +2,7 @@
 
 pub(super) mod barriers;
 pub mod flight;
+pub(super) mod local_copies;
 pub(super) mod lost_slots;
 pub(super) mod prefetch;
 pub(super) mod query;

@@ -70,6 +70,7 @@
 pub(crate) mod answer;
 mod broadcast;
 mod drain;
+pub mod holders;
 pub mod listen;
 mod message;
 pub(crate) mod notify;
@@ -91,6 +92,7 @@ use super::clients::id::ClientId;
 use super::pubsub::PubSub;
 use crate::core::Core;
 use broadcast::Prefixes;
+use holders::Holders;
 use subscribers::Subscribers;
 use subscriptions::Subscriptions;
 use table::TrackingTable;
@@ -100,11 +102,13 @@ pub use drain::drain;
 pub use notify::{begin, end, flushed, give_way, moved, remember, remember_elsewhere, shrink_table, watch};
 pub use terms::{Mode, Terms, Tracks};
 
-/// A reader of a key: a connection of this node, or another node on behalf of its connections.
+/// A reader of a key: a connection of this node, a sidecar ([`holders`]), or another node on behalf of its
+/// readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReaderId(pub(crate) u64);
 
 const OF_NODES: u64 = 1 << 63;
+const OF_HOLDERS: u64 = 3 << 62;
 
 impl ReaderId {
     pub fn client(id: ClientId) -> ReaderId {
@@ -116,7 +120,15 @@ impl ReaderId {
     }
 
     pub(crate) fn as_node(self) -> Option<u64> {
-        (self.0 & OF_NODES != 0).then_some(self.0 & !OF_NODES)
+        (self.0 & OF_HOLDERS == OF_NODES).then_some(self.0 & !OF_NODES)
+    }
+
+    fn holder(number: u64) -> ReaderId {
+        ReaderId(number | OF_HOLDERS)
+    }
+
+    pub fn is_holder(self) -> bool {
+        self.0 & OF_HOLDERS == OF_HOLDERS
     }
 }
 
@@ -157,12 +169,13 @@ pub struct Tracking {
     /// The prefixes of this node's connections.
     prefixes: RwLock<Prefixes>,
     has_prefixes: AtomicBool,
-    /// The number of connections that track.
+    /// The number of connections that track, and of holders.
     trackers: AtomicUsize,
     /// True if a tracking client has read from one of this node's replicas (READONLY). Then changes
     /// of the replicas cause invalidations, too.
     has_replica_readers: AtomicBool,
     pub subscribers: Subscribers,
+    pub holders: Holders,
     pub subscriptions: Subscriptions,
     /// Held while [`crate::redis::tracking::notify::decide`] switches the store's reports on or
     /// off.
@@ -183,6 +196,7 @@ impl Tracking {
             trackers,
             has_replica_readers,
             subscribers,
+            holders: Holders::default(),
             subscriptions,
             switch,
         }

@@ -1,7 +1,10 @@
 //! Reads hit outside transactions, and in READ COMMITTED ones until their first write or table
 //! lock.
 
+use forebay_redis_tests::learned::LEARNING_TIME;
 use forebay_redis_tests::port::Stage;
+use forebay_redis_tests::port::client::Request;
+use forebay_redis_tests::process::eventually;
 
 use super::{ITEMS, READ, RESTORE, WRITES};
 
@@ -79,4 +82,42 @@ fn a_write_skew_fails_where_the_default_level_is_serializable() {
     }
     let [first, second] = clients.map(|mut client| client.attempt("COMMIT"));
     assert!(first.is_empty() && second.starts_with("40001"), "{first} {second}");
+}
+
+#[test]
+fn postgres_begins_a_transaction_at_its_first_relayed_statement() {
+    let stage = Stage::start(ITEMS);
+    let (port, mut client, mut direct) = (stage.port, stage.port.connect(), stage.direct());
+    let state = format!("SELECT state FROM pg_stat_activity WHERE pid = {}", client.sql("SELECT pg_backend_pid()"));
+    port.await_hit(&mut client, READ);
+    let extended = |sql| Request::extended(sql, &[], [0, 0]);
+    for begin in [
+        "BEGIN READ ONLY".into(),
+        extended("START TRANSACTION READ ONLY"),
+        Request::from("BEGIN READ ONLY").query(READ),
+    ] {
+        let is_deferred = || {
+            client.sql("ROLLBACK");
+            client.exchange(&begin);
+            client.sql(READ);
+            stage.database.sql(&state) == "idle"
+        };
+        assert!(eventually(LEARNING_TIME, is_deferred), "{begin:?}");
+        direct.exchange(&begin);
+        for request in [WRITES[0].into(), READ.into(), extended("COMMIT"), begin, extended("END"), "END".into()] {
+            assert_eq!(client.exchange(&request), direct.exchange(&request), "{request:?}");
+        }
+    }
+    assert_eq!(direct.sql(READ), "old");
+}
+
+#[test]
+fn a_session_with_an_idle_timeout_begins_its_transactions_at_once() {
+    let stage = Stage::start(ITEMS);
+    let mut client = stage.port.connect();
+    client.sql("SET idle_in_transaction_session_timeout = '1h'");
+    let state = format!("SELECT state FROM pg_stat_activity WHERE pid = {}", client.sql("SELECT pg_backend_pid()"));
+    stage.port.await_hit(&mut client, READ);
+    client.sql("BEGIN");
+    stage.database.await_sql(&state, "idle in transaction");
 }

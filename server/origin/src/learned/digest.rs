@@ -45,6 +45,11 @@ impl QueryDigest {
         key.strip_prefix(KEY_PREFIX.as_bytes())?.first_chunk().copied().map(QueryDigest)
     }
 
+    /// The beginning of all keys of this query.
+    pub fn key_prefix(self) -> Vec<u8> {
+        [KEY_PREFIX.as_bytes(), &self.0].concat()
+    }
+
     /// The handle of a text in which these ranges of parameters were folded into lists.
     pub fn handle(self, lists: &[Range<usize>]) -> String {
         lists.iter().fold(format!("#{self}"), |handle, list| format!("{handle}.{}x{}", list.start, list.len()))

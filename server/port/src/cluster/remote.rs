@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::{Link, Pending, Urgency};
+use super::{ELSEWHERE, Link, Pending, Urgency};
 
 /// The time after which a waiting request asks for a sign of life, and the time that the node has
 /// for it.
@@ -29,6 +29,11 @@ const CHECK_TIMEOUT: Duration = Duration::from_millis(200);
 /// The time limit of a lookup, and the time for which its addresses are used.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 const ADDRESS_LIFETIME: Duration = Duration::from_secs(5);
+
+/// The most connections, and the longest time, for finding the node of a holder. Behind a load balancer, each
+/// connection reaches a random node.
+const MAX_SEARCHES: usize = 32;
+const SEARCH_TIME: Duration = Duration::from_millis(250);
 
 /// The most bytes of a reply. A node loads no larger value by default.
 const MAX_REPLY: usize = 512 << 20;
@@ -138,16 +143,30 @@ impl Link for RemoteLink {
         urgency: Urgency,
         reply: &'a mut Vec<u8>,
     ) -> Option<Pending<'a>> {
-        Some(Box::pin(self.try_all(request, urgency, reply)))
+        Some(Box::pin(self.search(request, urgency, reply)))
     }
 }
 
 impl RemoteLink {
+    /// Leaves each node that refers the request to another one.
+    async fn search(&mut self, request: &[&[u8]], urgency: Urgency, reply: &mut Vec<u8>) -> io::Result<()> {
+        let began = Instant::now();
+        for _ in 0..MAX_SEARCHES {
+            self.try_all(request, urgency, reply).await?;
+            let is_referred = reply.strip_prefix(b"-").is_some_and(|error| error.starts_with(ELSEWHERE));
+            match self.connection.take_if(|_| is_referred && began.elapsed() < SEARCH_TIME) {
+                Some((node, _)) => self.remote.put_last(node),
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
     /// All requests of the port can be repeated.
     async fn try_all(&mut self, request: &[&[u8]], urgency: Urgency, reply: &mut Vec<u8>) -> io::Result<()> {
         let mut error = None;
         if let Some((node, socket)) = self.connection.take() {
-            match self.try_node(node, Some(socket), request, reply).await {
+            match self.try_node(node, Some(socket), (request, urgency), reply).await {
                 Ok(()) => return Ok(()),
                 Err(failure) => error = Some((node, failure)),
             }
@@ -157,12 +176,14 @@ impl RemoteLink {
             let silent = error.as_ref().filter(|(_, error)| is_silence(error)).map(|(node, _)| *node);
             for node in self.remote.nodes().await? {
                 if Some(node) != silent || urgency == Urgency::Needed {
-                    let Err(failure) = self.try_node(node, None, request, reply).await else { return Ok(()) };
+                    let Err(failure) = self.try_node(node, None, (request, urgency), reply).await else {
+                        return Ok(());
+                    };
                     has_silent_node |= is_silence(&failure);
                     error = Some((node, failure));
                 }
             }
-            if !has_silent_node || urgency == Urgency::Optional {
+            if !has_silent_node || urgency != Urgency::Needed {
                 return Err(error.map_or_else(|| io::ErrorKind::NotConnected.into(), |(_, error)| error));
             }
         }
@@ -172,7 +193,7 @@ impl RemoteLink {
         &mut self,
         node: Node,
         socket: Option<Box<dyn ByteStream>>,
-        request: &[&[u8]],
+        (request, urgency): (&[&[u8]], Urgency),
         reply: &mut Vec<u8>,
     ) -> io::Result<()> {
         let remote = &self.remote;
@@ -183,7 +204,7 @@ impl RemoteLink {
         let outcome = tokio::select! {
             biased;
             outcome = asking => outcome,
-            () = remote.silence_of(node) => Err(io::Error::new(io::ErrorKind::TimedOut, "the node is silent")),
+            () = remote.silence_of(node), if urgency != Urgency::LongPoll => Err(io::Error::new(io::ErrorKind::TimedOut, "the node is silent")),
         };
         self.connection = Some((node, outcome.inspect_err(|_| remote.put_last(node))?));
         Ok(())

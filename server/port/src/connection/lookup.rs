@@ -5,14 +5,13 @@
 //!    in the background, and counts towards the query's admission.
 //! 3. Postgres must have run the query once for a client of this port, and shown its columns.
 //! 4. A barrier must cover the port's signs.
-//! 5. The cluster returns the result, after a load if necessary.
+//! 5. A local copy has the result, or the cluster returns it, after a load if necessary.
 
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use forebay_origin::{QueryKey, WireResult, is_relative_time, key_of};
 use smallvec::SmallVec;
 
@@ -21,6 +20,7 @@ use crate::Shared;
 use crate::cluster::facts::{Knowledge, PortSwitches};
 use crate::cluster::{Answer, COMMAND, Urgency};
 use crate::conversation::read::{MAX_RESULT, ReadRequest};
+use crate::local::Holder;
 use crate::message::InvalidLength;
 use crate::session::{Fitness, KnownSession};
 use crate::statement::Read;
@@ -70,8 +70,21 @@ impl Connection {
         let is_verified = variant.verified.load().is_some() || switches.learns_at_first_sight;
         if !variant.is_cached.load(Relaxed) {
             self.shared.offer_later(&read.lifted.text, &variant, key);
-        } else if is_verified && self.fetch(&variant, &key, switches).await {
-            self.deliver(request, variant, switches);
+        } else if is_verified && self.await_barrier(switches).await {
+            let holder = self.shared.local.holder();
+            if let Some(copy) = holder.as_ref().and_then(|holder| self.local_copy(holder, &key)) {
+                let is_hit = self.deliver(request, variant, &copy, switches);
+                self.shared.counters.local_hits.fetch_add(is_hit.into(), Relaxed);
+                return Ok(());
+            }
+            let mut reply = std::mem::take(&mut self.reply);
+            match self.fetch(&variant, &key, holder, &mut reply).await {
+                Some(result) => drop(self.deliver(request, variant, result, switches)),
+                None => self.conversation.decline(request, None),
+            }
+            if reply.capacity() <= MAX_IDLE_REPLY {
+                self.reply = reply;
+            }
             return Ok(());
         }
         self.conversation.decline(request, (!is_verified).then_some(variant));
@@ -101,16 +114,9 @@ impl Connection {
 
     async fn probe(&mut self) -> Result<(), InvalidLength> {
         self.shared.counters.probes.fetch_add(1, Relaxed);
+        self.begin_at_postgres().await?;
         self.conversation.probe(&mut self.server.output);
-        while self.conversation.is_probing() && !self.server.has_ended {
-            poll_fn(|context| {
-                self.server.poll_write(context);
-                if self.server.poll_read(context) { Poll::Ready(()) } else { Poll::Pending }
-            })
-            .await;
-            self.take_replies().await?;
-        }
-        Ok(())
+        self.await_probe().await
     }
 
     /// The query and the key of a read. `None` if it cannot be cached now.
@@ -145,33 +151,62 @@ impl Connection {
         Some((variant, key))
     }
 
-    /// Gets the result into `self.reply`. False if there is none.
+    /// False if the read must go to Postgres.
     #[inline]
-    async fn fetch(&mut self, variant: &Variant, key: &[u8], switches: PortSwitches) -> bool {
-        let shared = &self.shared;
-        if !shared.is_current(switches) && !Box::pin(shared.await_signs(switches.learns_at_first_sight)).await {
-            return false;
-        }
-        let request = [COMMAND, b"READ", key];
-        let reading = shared.cluster.call(&request, Urgency::Optional, READ_TIMEOUT, &mut self.reply);
-        match self.cancel.unless_cancelled(reading).await {
-            Some(Ok(Answer::Value(_))) => return true,
-            Some(Ok(Answer::Bypass(_))) => variant.is_cached.store(false, Relaxed),
-            // The load has failed for this key. Postgres gives the client its own error.
-            Some(Ok(Answer::Error(text))) if text.starts_with(b"ORIGINERR") => {}
-            Some(Ok(_)) => variant.pause.begin(PAUSE_AFTER_FAILURE),
-            Some(Err(_)) => shared.facts.note_silence(),
-            None => {}
-        }
-        false
+    async fn await_barrier(&mut self, switches: PortSwitches) -> bool {
+        self.shared.is_current(switches) || Box::pin(self.shared.await_signs(switches.learns_at_first_sight)).await
     }
 
-    /// Answers with the result in `self.reply`, if it has the columns that the client expects.
     #[inline]
-    fn deliver(&mut self, request: ReadRequest, variant: Arc<Variant>, switches: PortSwitches) {
-        let reply = std::mem::take(&mut self.reply);
-        let result =
-            if let Some(Answer::Value(value)) = Answer::read(&reply) { WireResult::split(value) } else { None };
+    fn local_copy(&self, holder: &Holder, key: &[u8]) -> Option<Bytes> {
+        if holder.needs_renewal() {
+            self.shared.request_barrier(0);
+        }
+        holder.has_lease().then(|| holder.copies.lock().get(key))?
+    }
+
+    /// Gets the result from the cluster, and lets the holder keep it.
+    #[inline]
+    async fn fetch<'r>(
+        &mut self,
+        variant: &Variant,
+        key: &[u8],
+        mut holder: Option<Arc<Holder>>,
+        reply: &'r mut Vec<u8>,
+    ) -> Option<&'r [u8]> {
+        let (shared, claim) = (&self.shared, holder.as_ref().and_then(|holder| holder.copies.lock().claim(key)));
+        loop {
+            let request = [COMMAND, b"READ", key, holder.as_ref().map_or(&[], |holder| &holder.name)];
+            let request = &request[..3 + usize::from(holder.is_some())];
+            let reading = shared.cluster.call(request, Urgency::Optional, READ_TIMEOUT, reply);
+            let answer =
+                self.cancel.unless_cancelled(reading).await?.inspect_err(|_| shared.facts.note_silence()).ok()?;
+            let has_lost_holder = answer == Answer::NoHolder;
+            match holder.take_if(|_| has_lost_holder) {
+                Some(lost) => lost.fail(),
+                None => break,
+            }
+        }
+        match Answer::read(reply)? {
+            Answer::Value(result) => {
+                if let Some((holder, claim)) = holder.zip(claim) {
+                    holder.copies.lock().store(key, claim, result);
+                }
+                return Some(result);
+            }
+            Answer::Strings(mut passing) => return passing.next(),
+            Answer::Bypass(_) => variant.is_cached.store(false, Relaxed),
+            // The load has failed for this key. Postgres gives the client its own error.
+            Answer::Error(text) if text.starts_with(b"ORIGINERR") => {}
+            _ => variant.pause.begin(PAUSE_AFTER_FAILURE),
+        }
+        None
+    }
+
+    /// Answers with the result, if it has the columns that the client expects. False if Postgres answers.
+    #[inline]
+    fn deliver(&mut self, request: ReadRequest, variant: Arc<Variant>, result: &[u8], switches: PortSwitches) -> bool {
+        let result = WireResult::split(result);
         let verified = variant.verified.load();
         let is_verified = |result: &WireResult<'_>| match verified.as_deref() {
             Some(verified) => verified.columns == result.columns,
@@ -192,6 +227,7 @@ impl Connection {
                 self.shared.counters.hits.fetch_add(1, Relaxed);
                 let (input, outputs) = (&mut self.client.input, [&mut self.client.output, &mut self.server.output]);
                 self.conversation.answered(request, (result, &variant.profile), input, outputs);
+                return true;
             }
             Some(_) => self.conversation.decline(request, verified.is_none().then_some(variant)),
             None => {
@@ -199,9 +235,7 @@ impl Connection {
                 self.conversation.decline(request, Some(variant));
             }
         }
-        if reply.capacity() <= MAX_IDLE_REPLY {
-            self.reply = reply;
-        }
+        false
     }
 }
 

@@ -24,10 +24,10 @@ pub(crate) const MAX_RESULT: usize = 4 << 20;
 /// The most bytes of a read's messages.
 const MAX_REQUEST: usize = 128 << 10;
 
-/// A read at the beginning of the client's input. Its ranges are places in the input.
+/// A read at the beginning of the client's input, or a boundary of a transaction. Its ranges are places in the input.
 pub(crate) struct ReadRequest {
     pub(crate) statement: Arc<Statement>,
-    length: usize,
+    pub(super) length: usize,
     /// `None` for a `Query`.
     extended: Option<Extended>,
 }
@@ -65,6 +65,18 @@ struct Messages<'i> {
 impl Conversation {
     #[inline]
     pub(super) fn find_read(&mut self, input: &[u8], knowledge: Option<&Knowledge>) -> Found {
+        match self.parse_request(input, knowledge) {
+            Found::Read(it) if it.statement.read.is_none() && !self.may_answer_boundary(&it, input, knowledge) => {
+                self.decline(it, None);
+                Found::Other
+            }
+            found => found,
+        }
+    }
+
+    /// Returns the first request as a [`Found::Read`] if it has the messages of one, whatever its statement does.
+    #[inline]
+    pub(super) fn parse_request(&self, input: &[u8], knowledge: Option<&Knowledge>) -> Found {
         let mut messages = Messages { input, at: 0, is_incomplete: false };
         let (parsed, extended) = match messages.take(b'Q') {
             Some((_, fields)) => (Some(self.read_statement(b'Q', fields, knowledge)), None),
@@ -79,19 +91,12 @@ impl Conversation {
         };
         let bound =
             || self.names.statement(Fields(&input[extended.as_ref()?.bind.clone()][HEADER + 1..]).name()?).cloned();
-        match parsed.clone().or_else(bound) {
-            Some(statement) if statement.read.is_some() => {
-                // asyncpg asks for the types of the parameters, and then sends the same text again.
-                if let Some(former) = self.names.statement(b"").filter(|_| self.is_unsynced && parsed.is_some()) {
-                    statement.inherit_types(former);
-                }
-                Found::Read(ReadRequest { statement, length: messages.at, extended })
-            }
-            _ => {
-                self.declined = Some(Declined { parsed, verifies: None });
-                Found::Other
-            }
+        // asyncpg asks for the types of the parameters, and then sends the same text again.
+        if let Some((statement, former)) = parsed.as_ref().zip(self.names.statement(b"")).filter(|_| self.is_unsynced) {
+            statement.inherit_types(former);
         }
+        let statement = parsed.or_else(bound).unwrap_or_else(Statement::unknown);
+        Found::Read(ReadRequest { statement, length: messages.at, extended })
     }
 
     /// Lets Postgres answer the read. If it succeeds there, `verifies` gets its columns.
@@ -119,12 +124,7 @@ impl Conversation {
         [out, to_server]: [&mut BytesMut; 2],
     ) {
         let extended = read.extended.as_ref();
-        if extended.is_some_and(|it| it.parse.is_some()) {
-            message::put(out, b'1', &[]);
-        }
-        if extended.is_some() {
-            message::put(out, b'2', &[]);
-        }
+        read.put_preamble(out);
         if extended.is_none_or(|it| it.describes) {
             let columns = out.len() + HEADER;
             message::put(out, b'T', &[result.columns]);
@@ -142,16 +142,22 @@ impl Conversation {
                 message::put(out, b'C', &[b"SELECT ", itoa::Buffer::new().format(result.count).as_bytes(), b"\0"]);
             }
         }
-        if extended.is_some_and(|it| it.closes) {
+        self.end_reply(read, input, out);
+        if self.is_unsynced {
+            self.sync(to_server);
+        }
+    }
+
+    /// Writes the messages after the statement's own, and removes the request from the input.
+    #[inline]
+    pub(super) fn end_reply(&mut self, read: ReadRequest, input: &mut BytesMut, out: &mut BytesMut) {
+        if read.extended.as_ref().is_some_and(|it| it.closes) {
             message::put(out, b'3', &[]);
         }
         message::put(out, b'Z', &[&[self.session.status]]);
         let length = read.length;
         self.note_owed(read, input);
         input.advance(length);
-        if self.is_unsynced {
-            self.sync(to_server);
-        }
     }
 
     /// Notes how Postgres' unnamed statement and portal now differ from the client's.
@@ -166,7 +172,7 @@ impl Conversation {
             self.names.owed_statement = Owed::Messages(input[parse].to_vec());
             self.names.set_statement(b"", Some(Arc::clone(&statement)));
         }
-        let is_open = has_portal && !closes;
+        let is_open = has_portal && !closes && statement.read.is_some();
         self.names.owed_portal =
             if is_open { Owed::Messages([&input[bind], &input[execute]].concat()) } else { closed_portal };
         self.names.set_portal(b"", is_open.then_some(statement));
@@ -174,6 +180,21 @@ impl Conversation {
 }
 
 impl ReadRequest {
+    /// Writes the replies to its `Parse` and its `Bind`.
+    #[inline]
+    pub(super) fn put_preamble(&self, out: &mut BytesMut) {
+        if let Some(extended) = &self.extended {
+            if extended.parse.is_some() {
+                message::put(out, b'1', &[]);
+            }
+            message::put(out, b'2', &[]);
+        }
+    }
+
+    pub(super) fn describes_portal(&self) -> bool {
+        self.extended.as_ref().is_some_and(|extended| extended.describes)
+    }
+
     /// True if Postgres would parse the statement for this read.
     #[inline]
     pub(crate) fn has_text(&self) -> bool {

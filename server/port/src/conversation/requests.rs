@@ -17,16 +17,25 @@ use crate::statement::{Reader, Statement};
 /// all names.
 const NAME_BYTES: usize = 1024;
 
+/// The reason why [`Conversation::take_requests`] has stopped before the end of its input.
+pub(crate) enum Stop {
+    /// The caller must pass it to [`Conversation::answered`] or [`Conversation::decline`].
+    Read(ReadRequest),
+    /// The caller must pass it to [`Conversation::answer_boundary`].
+    Boundary(ReadRequest),
+    /// The caller must call [`Conversation::send_deferred_begin`], and wait for Postgres' reply.
+    DeferredBegin,
+}
+
 impl Conversation {
-    /// Moves messages from `input` to `to_server`. With `may_answer`, it stops before a read that
-    /// the cache may answer. The caller must then pass that read to [`Self::answered`] or
-    /// [`Self::decline`].
+    /// Moves messages from `input` to `to_server`. With `may_answer`, it stops before a request that the
+    /// port may answer.
     pub(crate) fn take_requests(
         &mut self,
         input: &mut BytesMut,
         to_server: &mut BytesMut,
         may_answer: bool,
-    ) -> Result<Option<ReadRequest>, InvalidLength> {
+    ) -> Result<Option<Stop>, InvalidLength> {
         let knowledge = self.shared.facts.knowledge();
         let knowledge = knowledge.as_deref().filter(|_| self.is_cached);
         loop {
@@ -46,10 +55,14 @@ impl Conversation {
             let may_hit = may_answer && self.is_quiet() && self.session.may_hit() && self.strings.are_standard();
             if may_hit && knowledge.is_some() && self.declined.is_none() {
                 match self.find_read(input, knowledge) {
-                    Found::Read(read) => return Ok(Some(read)),
+                    Found::Read(read) if read.statement.read.is_some() => return Ok(Some(Stop::Read(read))),
+                    Found::Read(boundary) => return Ok(Some(Stop::Boundary(boundary))),
                     Found::Incomplete => return Ok(None),
                     Found::Other => {}
                 }
+            }
+            if self.has_deferred_begin() && tag != b'X' {
+                return Ok(Some(Stop::DeferredBegin));
             }
             if !self.is_lost && self.note_request(tag, &input[HEADER..inspected], knowledge, to_server).is_none() {
                 self.note_unreadable(tag);

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
-use super::Conversation;
+use super::{Conversation, Stop};
 use crate::cluster::facts::Knowledge;
 use crate::session::Session;
 use crate::{PortConfig, Shared, message};
@@ -73,8 +73,15 @@ fn config() -> ProptestConfig {
 fn conversation() -> Conversation {
     let upstream = Upstream::parse("postgres://localhost/shop").expect("a valid URL");
     let links = Box::new(|| unreachable!("a conversation has no I/O"));
-    let shared =
-        Shared::new(PortConfig { upstream, links, tls: None, threads: 1, max_clients: 1, counters: Arc::default() });
+    let shared = Shared::new(PortConfig {
+        upstream,
+        links,
+        tls: None,
+        threads: 1,
+        max_clients: 1,
+        local_memory: 0,
+        counters: Arc::default(),
+    });
     let (identity, hazards, switches) = Default::default();
     shared.facts.assume(Knowledge { identity, epoch: 1, hazards, hazards_serial: 1, switches });
     let parameters = [b"standard_conforming_strings\0on\0".to_vec(), b"client_encoding\0UTF8\0".to_vec()];
@@ -143,7 +150,8 @@ fn decline_all(
     input: &mut BytesMut,
     output: &mut BytesMut,
 ) -> Result<(), message::InvalidLength> {
-    while let Some(read) = conversation.take_requests(input, output, true)? {
+    while let Some(stop) = conversation.take_requests(input, output, true)? {
+        let Stop::Read(read) = stop else { unreachable!("only a session with a probe defers its transactions") };
         for oid in [0, 16, 17, 20, 23, 25, 701, 1082, 1184, 1700, 2950, 1007] {
             read.binding(input).and_then(|binding| binding.write_values(&vec![oid; binding.count], &mut Vec::new()));
         }

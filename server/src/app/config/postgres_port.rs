@@ -22,6 +22,8 @@ pub struct PostgresPortConfig {
     /// For a sidecar, the URLs of the nodes.
     pub cache: Vec<String>,
     pub cache_ca: Option<PathBuf>,
+    /// The bytes for a sidecar's local copies. 0 at a node.
+    pub local_memory: u64,
 }
 
 impl PostgresPortConfig {
@@ -66,6 +68,14 @@ impl PostgresPortConfig {
                 BadValue::new("a sidecar needs the address of the nodes", "give --cache redis://HOST:6379"),
             );
         }
-        Some(PostgresPortConfig { bind, port, socket, cache, cache_ca: reader.optional("cache-ca", parse::path) })
+        let local_memory = if is_sidecar { reader.value("local-memory", parse::size) } else { 0 };
+        Some(PostgresPortConfig {
+            bind,
+            port,
+            socket,
+            cache,
+            cache_ca: reader.optional("cache-ca", parse::path),
+            local_memory,
+        })
     }
 }

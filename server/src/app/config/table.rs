@@ -463,6 +463,7 @@ static SETTINGS: &[Setting] = &[
     .of_sidecars(),
     Setting::new(Topic::Origin, "cache-file", "FILE", "", "A file with the values of --cache").of_sidecars(),
     Setting::new(Topic::Origin, "cache-ca", "FILE", "", "The certificate authority of the nodes at --cache, in PEM").of_sidecars(),
+    Setting::new(Topic::Origin, "local-memory", "SIZE", "64mb", "For a sidecar: the memory for local copies of results; 0 asks a node for each hit").of_sidecars(),
     Setting::new(
         Topic::Origin,
         "groups",

@@ -27,7 +27,7 @@ const SETTINGS_OF_CLIENT_PORT: [&str; 9] =
     ["bind", "port", "port-offset", "requirepass", "requirepass-file", "tls-cert", "tls-key", "tls-ca", "tls-optional"];
 
 /// The settings of `forebay sidecar`.
-const SETTINGS_OF_SIDECAR: &str = "origin origin-file cache cache-file cache-ca postgres-port postgres-bind postgres-socket \
+const SETTINGS_OF_SIDECAR: &str = "origin origin-file cache cache-file cache-ca local-memory postgres-port postgres-bind postgres-socket \
     bind http-port metrics-port port-offset maxclients threads tls-cert tls-key tls-ca tls-optional insecure grace \
     log-level log-format";
 

@@ -31,6 +31,7 @@ use crate::front::resp::Threads;
 use crate::keyspace::snapshot::schedule;
 use crate::node::Node;
 use crate::redis::clients::Order;
+use crate::redis::tracking::holders;
 use crate::writes::behind;
 
 /// Time between two checks whether the last connection has ended. Polling is enough, because it
@@ -89,6 +90,7 @@ impl App {
         let node = self.node().clone();
         node.gates.drain();
         self.postgres = None;
+        holders::close(&node.tracking).await;
         self.closing.cancel();
         while self.accepting.join_next().await.is_some() {}
         info!(connections = node.clients.len(), ?grace, "draining");

@@ -49,7 +49,8 @@ impl PostgresPort {
         // Each client takes a second descriptor, for its connection to Postgres.
         let max_clients = (descriptors::raise_limit_for(2 * config.maxclients) / 2).max(1);
         let (links, tls) = (Box::new(links), tls.map(postgres::tls));
-        let config = PortConfig { upstream, links, tls, threads: config.threads, max_clients, counters };
+        let local_memory = config.postgres.as_ref().map_or(0, |postgres| postgres.local_memory as usize);
+        let config = PortConfig { upstream, links, tls, threads: config.threads, max_clients, local_memory, counters };
         Ok(PostgresPort {
             port: Port::start(config, PortListeners { tcp: listener.into_std()?, unix })?,
             _socket: socket,

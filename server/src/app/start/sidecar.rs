@@ -49,6 +49,7 @@ pub(crate) async fn run(config: &Config, background: &Handle) -> Result<ExitCode
             () = tokio::time::sleep(config.grace) => warn!(connections = connections(), "the grace period is over"),
             signal = signals.next_urgent() => info!(signal, "received another signal, closing all connections at once"),
         }
+        port.port.release_local_copies().await;
         stop.cancel();
     };
     tokio::join!(serving, ending);

@@ -86,9 +86,14 @@ pub async fn answer(cache: &Cache, request: &[u8]) -> Vec<u8> {
     if request == super::epoch::QUESTION {
         return super::epoch::answer(cache).await;
     }
-    let Some(scope) = request.get(1).and_then(|index| SCOPES.get(usize::from(*index))) else { return Vec::new() };
-    let outcome = tokio::time::timeout(LONGEST_FOR_PEERS, wait_as_leader(cache, *scope)).await;
+    let Some(scope) = scope_of(request) else { return Vec::new() };
+    let outcome = tokio::time::timeout(LONGEST_FOR_PEERS, wait_as_leader(cache, scope)).await;
     serde_json::to_vec(&outcome.unwrap_or(Err(SyncError::NoLeader))).unwrap_or_default()
+}
+
+/// The feeds for which another node's request waits.
+pub fn scope_of(request: &[u8]) -> Option<Scope> {
+    SCOPES.get(usize::from(*request.get(1)?)).copied()
 }
 
 async fn attempt(cache: &Cache, scope: Scope) -> Result<Option<u64>, SyncError> {

@@ -13,15 +13,17 @@ use forebay_origin::{Feed, Group, Groups, KeyKind};
 use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Key;
 
+use super::local_copies::revocation_in;
 use crate::base::error::CommandError;
 use crate::cache::Cache;
-use crate::cache::freshness::sync::{Scope, SyncError, sync, sync_to};
+use crate::cache::freshness::sync::{self, Scope, SyncError, sync, sync_to};
 use crate::command::session::{EntryPort, Replies, Session};
 use crate::engine::commands::transaction::content_of;
 use crate::engine::remote::retries::RetryBudget;
 use crate::engine::{Engine, Request};
 use crate::node::Node;
 use crate::redis::tracking;
+use crate::redis::tracking::holders::Revocation;
 
 impl Engine {
     /// Runs `FOREBAY.SYNC`.
@@ -31,9 +33,16 @@ impl Engine {
         limit: Duration,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
-        let deadline = tokio::time::Instant::now() + limit;
+        let began = tokio::time::Instant::now();
         let synced = sync_to(&self.node.cache, Scope::AllFeeds, limit).await;
-        self.conclude_sync(session, synced, deadline, reply).await?;
+        // This error says that the commits have taken effect in all other groups.
+        let is_partial = matches!(synced, Err(SyncError::Unfollowed { .. }));
+        let concluded = self.conclude_sync(session, synced, began + limit, reply).await;
+        if concluded.is_ok() || is_partial {
+            let revoking = self.revoke_local_copies(began, Revocation::Changed);
+            tokio::time::timeout_at(began + limit, revoking).await.map_err(|_| SyncError::Late(limit).to_string())?;
+        }
+        concluded?;
         if session.tracks.is_some() {
             tracking::drain(&self.node.tracking, &session.client).await;
             // A reply that the client does not want is removed with all that was written for it.
@@ -43,6 +52,21 @@ impl Engine {
         }
         reply.ok();
         Ok(())
+    }
+
+    /// Answers another process' request with the topic `Sync`.
+    pub(in crate::engine) async fn answer_sync(&self, request: &[u8], epoch: u64, is_member: bool) -> Vec<u8> {
+        if let Some(revocation) = revocation_in(request).filter(|_| is_member) {
+            self.revoke_own_copies(revocation, epoch).await;
+            return Vec::new();
+        }
+        let began = tokio::time::Instant::now();
+        let answer = sync::answer(&self.node.cache, request).await;
+        // A frontend does not know whether the cluster has learned queries.
+        if !is_member && sync::scope_of(request) == Some(Scope::AllFeeds) {
+            self.revoke_local_copies(began, Revocation::Changed).await;
+        }
+        answer
     }
 
     /// The position of a wait for commits. If nothing is cached, it waits until all nodes know

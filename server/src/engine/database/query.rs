@@ -14,6 +14,7 @@ use crate::cache::queries::report;
 use crate::command::query::{self, PortRequest, QueryRequest};
 use crate::command::session::Session;
 use crate::engine::{Engine, FirstRun, Request, Step};
+use crate::redis::tracking::holders::{self, Renewal, Revocation};
 
 /// The time limit of a barrier for a port's reads. They go to Postgres long before.
 const PORT_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,6 +45,7 @@ impl Engine {
             return Err(CommandError::text("ERR FOREBAY.PORT needs database 0"));
         }
         let is_of_node = session.caller.is_postgres_port;
+        self.read_for_holder(session, request.args.get(2).unwrap_or_default(), query::holder_of_read(request.args))?;
         query::with_port_args(request.args, is_of_node, |args| {
             self.run_rows(session, request, args, reply, load_results)
         })
@@ -73,29 +75,46 @@ impl Engine {
         args: Args<'_>,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
-        let (cache, deadline) = (&self.node.cache, tokio::time::Instant::now() + PORT_SYNC_TIMEOUT);
+        let (cache, began) = (&self.node.cache, tokio::time::Instant::now());
+        let deadline = began + PORT_SYNC_TIMEOUT;
         let error = |reason| format!("ERR {reason}");
         cache.check_release_for_ports().map_err(error)?;
-        let synced = match request {
-            PortRequest::Sync => sync_to(cache, Scope::Ports, PORT_SYNC_TIMEOUT).await,
-            PortRequest::Commit => bypass::commit(cache).await,
+        match request {
+            PortRequest::Sync => {
+                let renewal =
+                    args.get(2).map(|name| holders::find(&self.node.tracking, name)).transpose()?.map(Renewal::begin);
+                let synced = sync_to(cache, Scope::Ports, PORT_SYNC_TIMEOUT).await;
+                let position = self.conclude_sync(session, synced, deadline, reply).await?;
+                let lease = if let Some(renewal) = renewal {
+                    self.grant_lease(renewal, deadline).await?
+                } else {
+                    Duration::ZERO
+                };
+                reply.array(2);
+                reply.bulk_integer(position as i64);
+                reply.bulk_integer(lease.as_millis() as i64);
+            }
+            PortRequest::Commit => {
+                let position = self.conclude_sync(session, bypass::commit(cache).await, deadline, reply).await?;
+                // Without a position, the owners still have the entries that the commit has outdated.
+                self.revoke_local_copies(began, if position == 0 { Revocation::All } else { Revocation::Changed })
+                    .await;
+                reply.integer(position as i64);
+            }
+            PortRequest::Holder(request) => self.serve_holder(request, args, reply).await?,
             PortRequest::Aside => {
                 let request =
                     serde_json::from_slice(args.get(2).unwrap_or_default()).map_err(|_| CommandError::Syntax)?;
                 let is_aside = migrations::step_aside(cache, request).await;
                 let unknown = CommandError::text("TRYAGAIN the feed leader has not stepped aside");
                 reply.integer(is_aside.ok_or(unknown)?.into());
-                return Ok(());
             }
             PortRequest::Facts => {
                 let (known, is_urgent) = (args.get(2).unwrap_or_default(), args.get(3) == Some(b"NOW"));
                 let facts = cache.port_facts(known, is_urgent).await.map_err(error)?;
                 reply.bulk(&serde_json::to_vec(&facts).unwrap_or_default());
-                return Ok(());
             }
-        };
-        let position = self.conclude_sync(session, synced, deadline, reply).await?;
-        reply.integer(position as i64);
+        }
         Ok(())
     }
 

@@ -219,13 +219,17 @@ impl Engine {
         load_results: &[LoadResult],
     ) -> Ran<'r> {
         let keys = request.keys.unwrap_or_default();
-        let used_once = (!load_results.is_empty()).then(|| self.use_once(keyspace, request, keys, load_results));
+        let used_once = (!load_results.is_empty()).then(|| {
+            session.run.follows_loads = true;
+            self.use_once(keyspace, request, keys, load_results)
+        });
         let ran = self.call_handler(session, request, keyspace, reply);
         if session.tracks.is_some() && !matches!(ran, Ran::Missed(_) | Ran::Restarts) {
             self.remember(session, request.command, keys);
         }
         // After `remember`, so that a client that has just read the value is sent an invalidation.
         if let Some(used_once) = used_once {
+            session.run.follows_loads = false;
             used_once.remove(keyspace);
         }
         ran

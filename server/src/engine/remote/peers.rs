@@ -18,7 +18,7 @@ use super::retries::RetryBudget;
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::freshness::audit::verify;
 use crate::cache::freshness::bypass;
-use crate::cache::freshness::{meter, sync, watermark};
+use crate::cache::freshness::{meter, watermark};
 use crate::cache::{migrations, queries};
 use crate::command::call::command::Command;
 use crate::command::session::{EntryPort, Session};
@@ -146,7 +146,7 @@ impl PeerRequests {
                 PeerTopic::Audit => answer.send(&verify::answer(&node.cache, &request, is_member).await),
                 PeerTopic::Processes => engine.answer_process(&request, may_administer, answer).await,
                 PeerTopic::Sync => tokio::select! {
-                    synced = sync::answer(&node.cache, &request) => answer.send(&synced),
+                    synced = engine.answer_sync(&request, epoch, is_member) => answer.send(&synced),
                     () = answer.caller_has_gone() => {}
                 },
             }

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::drain::{DRAIN_LIMIT, await_removals};
 use super::message::{Drained, SubscriptionRequest};
-use super::{Tracking, message, notify};
+use super::{Tracking, holders, message, notify};
 
 /// Answers a message of a listening node.
 pub(crate) async fn answer_listener(tracking: &Tracking, request: Bytes) -> BytesMut {
@@ -37,8 +37,8 @@ pub(crate) async fn answer_listener(tracking: &Tracking, request: Bytes) -> Byte
             }
             answer.unwrap_or_else(message::unknown)
         }
-        Some(SubscriptionRequest::Drain { token }) => {
-            let is_done = tokio::time::timeout(DRAIN_LIMIT, await_removals(tracking)).await.is_ok();
+        Some(SubscriptionRequest::Drain { token, has_groups }) => {
+            let is_done = !has_groups || tokio::time::timeout(DRAIN_LIMIT, await_removals(tracking)).await.is_ok();
             match subscribers.find(token).filter(|_| is_done) {
                 Some(one) => Drained { queued: one.queued(), epoch: tracking.core.topology.load().epoch() }.write(),
                 None => message::unknown(),
@@ -47,9 +47,10 @@ pub(crate) async fn answer_listener(tracking: &Tracking, request: Bytes) -> Byte
     }
 }
 
-/// Removes the subscribers whose tokens have ended. If no subscriber is left and no client tracks,
+/// Removes the subscribers and holders that have ended. If no subscriber is left and no client tracks,
 /// the store stops its reports of changes.
 pub fn clear_up(tracking: &Tracking) {
+    holders::clear_up(tracking);
     let subscribers = &tracking.subscribers;
     if !subscribers.is_empty() && subscribers.clear_up(Instant::now()) {
         notify::decide(tracking);

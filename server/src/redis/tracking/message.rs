@@ -11,6 +11,7 @@ const BEGIN: u8 = 1;
 const PREFIXES: u8 = 2;
 const CHANGES: u8 = 3;
 const DRAIN: u8 = 4;
+const DRAIN_KEYS: u8 = 5;
 
 /// The first byte of an answer. It says whether the listening node has a valid token.
 const KNOWN: u8 = 1;
@@ -31,8 +32,9 @@ pub(crate) enum SubscriptionRequest {
     /// Asks for changes. The owner answers as soon as there is a change, or after
     /// [`SIGN_OF_LIFE`](super::subscribers::SIGN_OF_LIFE) without changes.
     Change { token: u64 },
-    /// Asks for the owner's progress ([`mod@super::drain`]).
-    Drain { token: u64 },
+    /// Asks for the owner's progress ([`mod@super::drain`]). With `has_groups`, the owner first removes the
+    /// entries of invalidated groups.
+    Drain { token: u64, has_groups: bool },
 }
 
 /// The answer to [`SubscriptionRequest::Drain`].
@@ -79,8 +81,8 @@ impl SubscriptionRequest {
                 out.put_u8(CHANGES);
                 out.put_u64_le(*token);
             }
-            SubscriptionRequest::Drain { token } => {
-                out.put_u8(DRAIN);
+            SubscriptionRequest::Drain { token, has_groups } => {
+                out.put_u8(if *has_groups { DRAIN } else { DRAIN_KEYS });
                 out.put_u64_le(*token);
             }
         }
@@ -98,7 +100,9 @@ impl SubscriptionRequest {
                 Some(SubscriptionRequest::Prefixes { token: take_u64(&mut content)?, prefixes: take_all(content)? })
             }
             CHANGES => Some(SubscriptionRequest::Change { token: take_u64(&mut content)? }),
-            DRAIN => Some(SubscriptionRequest::Drain { token: take_u64(&mut content)? }),
+            kind @ (DRAIN | DRAIN_KEYS) => {
+                Some(SubscriptionRequest::Drain { token: take_u64(&mut content)?, has_groups: kind == DRAIN })
+            }
             _ => None,
         }
     }

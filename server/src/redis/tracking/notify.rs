@@ -253,6 +253,9 @@ pub(super) fn invalidate(tracking: &Tracking, reader: ReaderId, key: &Bytes, wri
     if let Some(number) = reader.as_node() {
         return tracking.subscribers.notify(number, key, writer);
     }
+    if reader.is_holder() {
+        return tracking.holders.notify(reader, key);
+    }
     if writer.is_some_and(|writer| writer.reader == reader) {
         return;
     }
@@ -279,8 +282,12 @@ pub(super) fn broadcast(tracking: &Tracking, key: &Bytes, writer: Option<Writer>
     }
 }
 
-/// Sends an invalidation of everything to the tracking connections whose options are selected.
+/// Sends an invalidation of everything to the tracking connections whose options are selected. Holders have
+/// the default options.
 pub(super) fn invalidate_all(tracking: &Tracking, selects: impl Fn(&Terms) -> bool) {
+    if selects(&Terms::default()) {
+        tracking.holders.invalidate_all();
+    }
     for client in tracking.clients.all() {
         let is_selected = client.tracking.lock().as_ref().is_some_and(|terms| selects(terms));
         if is_selected {
