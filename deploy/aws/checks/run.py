@@ -18,6 +18,7 @@ from typing import Any
 
 import node_health
 import promises
+import sidecars
 import small_setups
 import template
 from offline_terraform import NEW_ACCOUNT_VCPUS, Terraform, resources
@@ -129,7 +130,7 @@ MISTAKES = [
 # The files under deploy/ that set variables.
 TEMPLATES = [
     "Dockerfile",
-    "compose.yaml",
+    "compose*.yaml",
     "ecs/*.json",
     "aws/cloudformation/*.yaml",
     "aws/container/*.sh",
@@ -177,7 +178,7 @@ def main() -> int:
     ):
         try:
             linted = pool.submit(lint)
-            for check in small_setups.CHECKS + node_health.CHECKS:
+            for check in small_setups.CHECKS + sidecars.CHECKS + node_health.CHECKS:
                 report.check(check.__name__.replace("_", " "), check)
             report.check("all templates name only settings", variables_are_settings)
             report.check("role.sql creates the publication that the feed needs", role_has_the_feeds_options)
@@ -224,6 +225,10 @@ def check_cloudformation(report: Report) -> dict[str, Stack]:
     report.check(
         "cloudformation: each login has its rights, with a new and an existing database",
         each_login_has_its_rights,
+    )
+    report.check(
+        "cloudformation: the nodes serve sidecars only with Queries",
+        nodes_serve_sidecars_only_with_queries,
     )
     for parameters, message in MISTAKES:
         report.check(
@@ -414,6 +419,13 @@ def each_login_has_its_rights() -> None:
     for stack in (tokens, template_stack({}), template_stack({"DatabaseLogin": "secret"})):
         promises.a_task_has_the_rights_of_its_login_and_no_others(stack)
         promises.roles_allow_only_what_their_task_uses(stack)
+
+
+def nodes_serve_sidecars_only_with_queries() -> None:
+    for parameters, wanted in (({}, None), ({"Queries": "true"}, "true")):
+        tasks = promises.database_users(template_stack(parameters))
+        found = {task["container"]["environment"].get("FOREBAY_QUERIES") for task in tasks}
+        assert found == {wanted}, found
 
 
 def secret_changes_under_load() -> None:

@@ -47,6 +47,11 @@ Parameters:
     Type: String
     Description: Load keys such as users:42 from these tables, without groups. For example all, or users,orders.
     Default: ""
+  Queries:
+    Type: String
+    Description: Learn and cache the SQL queries of sidecars.
+    Default: "false"
+    AllowedValues: ["true", "false"]
   Preset:
     Type: String
     Description: Choose single-server for an application that was written for one Redis server. It decides Placement, OnUnsure, MinAcks and MaxmemoryPolicy where these are empty.
@@ -584,6 +589,7 @@ Conditions:
   HasFrontends: !Not [!Equals [!Ref BalancerTargets, nodes]]
   HasNoFrontends: !Equals [!Ref BalancerTargets, nodes]
   BalancesNodes: !Not [!Equals [!Ref BalancerTargets, frontends]]
+  HasQueries: !Equals [!Ref Queries, "true"]
   HasLog: !Not [!Equals [!Ref AppendOnly, "off"]]
   HasClientCidr: !Not [!Equals [!Ref ClientCidr, ""]]
   HasRespName: !Not [!Equals [!Ref RespName, ""]]
@@ -1696,6 +1702,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -1964,6 +1971,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -2200,6 +2208,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -2439,6 +2448,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -2679,6 +2689,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -2919,6 +2930,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -3159,6 +3171,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -3399,6 +3412,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -3639,6 +3653,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -3879,6 +3894,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -4119,6 +4135,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -4359,6 +4376,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
@@ -4574,6 +4592,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - !If [HasQueries, {Name: FOREBAY_QUERIES, Value: "true"}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}

@@ -61,6 +61,23 @@ tls:
   clientSecret: ""
   peerSecret: ""
 
+# The template forebay.sidecar, for an application's pod. It needs settings.queries.
+sidecar:
+  # The database's URL, without a user or a password.
+  origin: ""
+  # The name of your Secret with the key `cache`: redis://USER:PASSWORD@NODES
+  secret: forebay-sidecar
+  resources:
+    requests: { cpu: 100m, memory: 256Mi }
+    limits: { memory: 256Mi }
+  extraEnv: []
+
+# With an image, the chart adds an example Deployment of this application with its sidecar. Its
+# DATABASE_URL is the key `database-url` of sidecar.secret.
+application:
+  image: ""
+  command: []
+
 # Keep it at least 20 s above settings.grace, which is 30 s by default.
 terminationGracePeriodSeconds: 60
 clusterDomain: cluster.local

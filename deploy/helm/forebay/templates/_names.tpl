@@ -9,6 +9,11 @@
 {{ include "forebay.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{- define "forebay.image" -}}
+{{- $repository := required "image.repository: build deploy/Dockerfile, push the image, and name its repository here" .Values.image.repository -}}
+{{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
 {{- define "forebay.secret" -}}
 {{ .Values.secret | default (include "forebay.name" .) }}
 {{- end }}

@@ -1,7 +1,6 @@
 {{- include "forebay.check" . }}
 {{- $name := include "forebay.name" . }}
-{{- $asksForZone := eq (include "forebay.zoneSource" .) "node" }}
-{{- $repository := required "image.repository: build deploy/Dockerfile, push the image, and name its repository here" .Values.image.repository -}}
+{{- $asksForZone := eq (include "forebay.zoneSource" .) "node" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -70,7 +69,7 @@ spec:
       {{- end }}
       containers:
         - name: forebay
-          image: "{{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "forebay.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - node
