@@ -58,7 +58,7 @@ impl LearnedQueries {
     }
 
     /// True if other nodes may answer queries that this node does not know.
-    pub(super) fn are_lacking(&self) -> bool {
+    pub fn are_lacking(&self) -> bool {
         self.are_lacking.load(Relaxed)
     }
 }

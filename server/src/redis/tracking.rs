@@ -180,6 +180,8 @@ pub struct Tracking {
     /// Held while [`crate::redis::tracking::notify::decide`] switches the store's reports on or
     /// off.
     switch: Mutex<()>,
+    /// Read-locked while readers have left the table without a change of their key, and are not notified yet.
+    in_transit: RwLock<()>,
 }
 
 impl Tracking {
@@ -199,6 +201,7 @@ impl Tracking {
             holders: Holders::default(),
             subscriptions,
             switch,
+            in_transit: RwLock::default(),
         }
     }
 

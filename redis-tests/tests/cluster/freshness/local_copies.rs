@@ -3,10 +3,12 @@
 use std::net::SocketAddr;
 
 use forebay_redis_tests::cluster::balancer::Balancer;
+use forebay_redis_tests::cluster::node::{PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::port::Sidecar;
 use forebay_redis_tests::port::client::Client;
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 
 /// Enough keys that each node owns some.
@@ -54,6 +56,21 @@ fn a_sidecar_behind_a_load_balancer_keeps_copies_that_end_at_any_process() {
             process.connect().await_reply("FOREBAY.SYNC", &Reply::ok());
         });
     }
+}
+
+#[test]
+fn a_sidecar_takes_its_copies_from_another_node_after_a_drain() {
+    let (database, mut cluster) = start();
+    let balancer = Balancer::before(cluster.addresses()[..1].to_vec());
+    let (readers, writers) = (sidecar(&database, &[balancer.address()]), sidecar(&database, &cluster.addresses()[1..]));
+    let (mut reader, mut writer) = (readers.port.connect(), writers.port.connect());
+    assert_ends_copies(&readers, &mut reader, |update| {
+        balancer.lead_to(cluster.nodes[1].address());
+        cluster.command(1, &["drain", &format!("{}:{}", cluster.nodes[0].host(), PORTS.peer)]).expect("a drain");
+        writer.sql(update);
+    });
+    assert!(eventually(TIMEOUT, || cluster.nodes[0].connect().figure("clients", "tracking_clients") == 0));
+    assert_ends_copies(&readers, &mut reader, |update| drop(writer.sql(update)));
 }
 
 mod faults {

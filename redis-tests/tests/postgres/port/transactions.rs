@@ -121,3 +121,18 @@ fn a_session_with_an_idle_timeout_begins_its_transactions_at_once() {
     client.sql("BEGIN");
     stage.database.await_sql(&state, "idle in transaction");
 }
+
+#[test]
+fn a_hit_before_a_prepared_begin_takes_no_snapshot_in_the_transaction() {
+    let stage = Stage::start(ITEMS);
+    let mut client = stage.port.connect();
+    let strict = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
+    client.exchange(&Request::default().parse("begin", "BEGIN", &[]).parse("strict", strict, &[]).sync());
+    stage.port.await_hit(&mut client, Request::extended(READ, &[], [0, 0]));
+    for name in ["begin", "strict"] {
+        assert_eq!(
+            client.exchange(&Request::default().bind("", name, &[], [0, 0]).execute("", 0).sync()).error(),
+            None
+        );
+    }
+}

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::BytesMut;
 
 use super::Conversation;
+use super::names::Owed;
 use super::read::{Found, ReadRequest};
 use crate::cluster::facts::Knowledge;
 use crate::message;
@@ -29,6 +30,10 @@ impl Conversation {
         }
         if boundary.begin.is_none() {
             return self.deferred.is_some();
+        }
+        // Postgres would get that `Parse` inside the transaction, where it takes locks and a snapshot.
+        if !request.has_text() && matches!(self.names.owed_statement, Owed::Messages(_)) {
+            return false;
         }
         // Postgres would apply the wrong one of its timeouts to an idle session.
         let is_fit = |fitness| matches!(fitness, Fitness::Known(it) if it.facts.identity == knowledge.identity && it.facts.idle_timeout.is_none());

@@ -9,7 +9,6 @@
 
 use std::time::Duration;
 
-use forebay_cluster::MemberStatus;
 use forebay_origin::{GroupId, QueryDigest};
 use forebay_resp::{Args, Reply};
 use forebay_store::parse_integer;
@@ -28,13 +27,13 @@ use crate::redis::tracking::{Mode, Tracks};
 impl Engine {
     /// Call it after a wait for commits that has begun at `began`.
     pub(in crate::engine) async fn revoke_local_copies(&self, began: Instant, revocation: Revocation) {
-        if !self.node.cache.learns_queries() || !self.node.guards.has(Guard::LocalCopies) {
+        let has_queries = self.node.cache.learns_queries() || self.node.cache.queries.are_lacking();
+        if !has_queries || !self.node.guards.has(Guard::LocalCopies) {
             return;
         }
         let (topology, request) = (self.node.topology.load_full(), request_for(revocation));
-        let may_grant = |status| matches!(status, MemberStatus::Up | MemberStatus::Leaving | MemberStatus::Draining);
-        let others =
-            topology.nodes().iter().filter(|it| Some(it.number) != topology.number_here() && may_grant(it.status));
+        let others = topology.nodes().iter().filter(|it| Some(it.number) != topology.number_here());
+        let others = others.filter(|it| self.node.tracking.holders.may_be_at(it.number, it.status));
         let calls = others.filter_map(|other| {
             Some(self.node.cluster.as_ref()?.peers.call(&other.peer_address, topology.epoch(), &request, true))
         });

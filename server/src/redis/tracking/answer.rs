@@ -39,6 +39,7 @@ pub(crate) async fn answer_listener(tracking: &Tracking, request: Bytes) -> Byte
         }
         Some(SubscriptionRequest::Drain { token, has_groups }) => {
             let is_done = !has_groups || tokio::time::timeout(DRAIN_LIMIT, await_removals(tracking)).await.is_ok();
+            drop(tracking.in_transit.write());
             match subscribers.find(token).filter(|_| is_done) {
                 Some(one) => Drained { queued: one.queued(), epoch: tracking.core.topology.load().epoch() }.write(),
                 None => message::unknown(),

@@ -49,6 +49,7 @@ async fn drain_all(tracking: &Tracking, has_groups: bool) -> Result<u64, InDoubt
     if has_groups {
         await_removals(tracking).await;
     }
+    drop(tracking.in_transit.write());
     // This node invalidates the keys of a slot that has moved when it applies the new topology.
     let latest = epochs.iter().copied().max().unwrap_or_default();
     tracking.core.changes.subscribe().wait_for(|epoch| *epoch >= latest).await.map_err(|_| InDoubt)?;

@@ -12,7 +12,7 @@
 //!    required. So a holder that confirms nothing delays commits once.
 //! 4. A holder without a lease and without a [`Renewal`] needs no wait, because its next barrier begins later.
 //! 5. A lease never outlasts the node's own, so a node that is down has no holders. A new process waits until
-//!    the leases of the former one have ended.
+//!    the leases of the former one have ended. A node that leaves or is drained grants none.
 //! 6. An owner removes the entries of an invalidated group in the background, which may take long. So a
 //!    holder gets one invalidation for the whole query when its group has changed.
 
@@ -23,6 +23,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use forebay_cluster::{MemberStatus, NodeNumber};
 use forebay_origin::{GroupId, QueryDigest};
 use forebay_port::BARRIER_LIFETIME;
 use parking_lot::{Mutex, RwLock};
@@ -42,6 +43,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const MAX_HOLDERS: usize = 4096;
 
+/// Beyond this many queries, all copies are invalidated. A cluster learns fewer at a time.
+const MAX_QUERIES: usize = 2048;
+
 /// The most bytes in one holder's queue. Beyond them, it ends, and starts again without copies.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
@@ -49,6 +53,8 @@ pub struct Holders {
     all: RwLock<HashMap<ReaderId, Arc<Holder>>>,
     queries: Mutex<HashMap<QueryDigest, HeldQuery>>,
     began: Instant,
+    /// The time at which this node has first seen each member as drained.
+    drained_at: Mutex<HashMap<NodeNumber, Instant>>,
     /// True once the node shuts down.
     is_closed: AtomicBool,
 }
@@ -110,7 +116,7 @@ impl<F: Fn(&[u8]) -> Option<GroupId> + Sync> GroupOf for F {}
 pub fn begin(tracking: &Tracking) -> Result<String, HolderError> {
     let (holders, number) = (&tracking.holders, rand::random());
     let (reader, mut all) = (ReaderId::holder(number), holders.all.write());
-    if all.len() >= MAX_HOLDERS || holders.is_closed.load(SeqCst) {
+    if all.len() >= MAX_HOLDERS || !may_grant(tracking) {
         return Err(HolderError::Elsewhere);
     }
     let (queue, lease) = (PullQueue::new(Instant::now()), watch::Sender::default());
@@ -157,10 +163,8 @@ pub async fn revoke(tracking: &Tracking, revocation: Revocation, group_of: &impl
 /// Ends all holders, and waits until their leases are over. Call it before the node ends its own lease.
 pub async fn close(tracking: &Tracking) {
     tracking.holders.is_closed.store(true, SeqCst);
+    tracking.holders.end_all();
     let all = Vec::from_iter(tracking.holders.all.read().values().cloned());
-    for holder in &all {
-        holder.queue.end();
-    }
     for holder in &all {
         holder.await_within_lease(|_| false).await;
     }
@@ -169,6 +173,9 @@ pub async fn close(tracking: &Tracking) {
 /// Removes the holders that have ended, and whose leases are over.
 pub(super) fn clear_up(tracking: &Tracking) {
     let (holders, now) = (&tracking.holders, Instant::now());
+    if !may_grant(tracking) {
+        holders.end_all();
+    }
     let is_gone = |holder: &Holder| holder.queue.is_abandoned(IDLE_TIMEOUT, now) && !holder.is_active();
     if holders.all.read().values().any(|holder| is_gone(holder)) {
         for (_, holder) in holders.all.write().extract_if(|_, holder| is_gone(holder)) {
@@ -177,6 +184,11 @@ pub(super) fn clear_up(tracking: &Tracking) {
         }
         notify::decide(tracking);
     }
+}
+
+fn may_grant(Tracking { core, holders, .. }: &Tracking) -> bool {
+    let is_up = || core.topology.load().here().is_some_and(|here| here.status == MemberStatus::Up);
+    !holders.is_closed.load(SeqCst) && (core.member().is_none() || is_up())
 }
 
 /// Puts the invalidations of all changes so far into the holders' queues.
@@ -208,20 +220,31 @@ impl From<HolderError> for CommandError {
 
 impl Default for Holders {
     fn default() -> Holders {
-        let (all, queries, is_closed) = Default::default();
-        Holders { all, queries, began: Instant::now(), is_closed }
+        let (all, queries, drained_at, is_closed) = Default::default();
+        Holders { all, queries, began: Instant::now(), drained_at, is_closed }
     }
 }
 
 impl Holders {
     /// Call it before a holder reads the key.
     pub fn note_read(&self, key: &[u8]) {
-        if let Some(digest) = QueryDigest::of_key(key) {
-            self.queries
-                .lock()
-                .entry(digest)
-                .or_insert_with(|| HeldQuery { key: Bytes::copy_from_slice(key), group: None });
+        let (Some(digest), mut queries) = (QueryDigest::of_key(key), self.queries.lock()) else { return };
+        if queries.len() >= MAX_QUERIES {
+            self.invalidate_all();
+            queries.clear();
         }
+        queries.entry(digest).or_insert_with(|| HeldQuery { key: Bytes::copy_from_slice(key), group: None });
+    }
+
+    /// True if another member may have holders with a lease. A drained one keeps its status after it has stopped,
+    /// so it counts only until its last leases have ended.
+    pub fn may_be_at(&self, member: NodeNumber, status: MemberStatus) -> bool {
+        let mut drained_at = self.drained_at.lock();
+        if status == MemberStatus::Drained {
+            return drained_at.entry(member).or_insert_with(Instant::now).elapsed() < LONGEST_LEASE;
+        }
+        drained_at.remove(&member);
+        matches!(status, MemberStatus::Up | MemberStatus::Leaving | MemberStatus::Draining)
     }
 
     /// Any key of a query that holders have read.
@@ -237,6 +260,12 @@ impl Holders {
 
     pub(super) fn invalidate_all(&self) {
         self.notify_all(&Bytes::new());
+    }
+
+    fn end_all(&self) {
+        for holder in self.all.read().values() {
+            holder.queue.end();
+        }
     }
 
     fn notify_all(&self, prefix: &Bytes) {
@@ -322,6 +351,10 @@ impl Renewal {
             }
         }
         let own_lease = tracking.core.member().and_then(|member| member.lease.remaining(Instant::now()));
+        // After the lease was read, because the node renews it only after it has learned its status.
+        if !may_grant(tracking) {
+            return Err(HolderError::Ended);
+        }
         Ok(own_lease.map_or(BARRIER_LIFETIME, |own| own.min(BARRIER_LIFETIME)))
     }
 }

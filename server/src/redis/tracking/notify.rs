@@ -172,6 +172,7 @@ pub fn give_way(tracking: &Tracking) {
 
 fn shrink_table_to(tracking: &Tracking, budget: Budget) {
     let limit = tracking.core.settings.tracking_table_max_keys.load(Relaxed);
+    let _in_transit = tracking.in_transit.read();
     while let Some((key, readers)) = tracking.table.take_surplus(limit, budget) {
         readers.into_iter().for_each(|reader| invalidate(tracking, reader, &key, None));
     }
@@ -207,6 +208,7 @@ fn changed(tracking: &Tracking, slot: u16, key: &[u8]) {
 /// nodes. Call it after databases were emptied (FLUSHALL, FLUSHDB) or exchanged (SWAPDB).
 pub fn flushed(tracking: &Tracking) {
     if tracking.core.store.is_watched() {
+        let _in_transit = tracking.in_transit.read();
         tracking.table.clear();
         invalidate_all(tracking, |_| true);
         tracking.subscribers.flushed();
