@@ -43,7 +43,7 @@ const ITEMS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("items");
 const LAYOUT: u32 = 1;
 /// The size of redb's page cache. A small cache suffices, because the content of the file is also
 /// kept in memory.
-const PAGE_CACHE: usize = 4 << 20;
+const PAGE_CACHE: usize = 1 << 20;
 /// The room that the file keeps beyond twice its size, in bytes. redb grows a file by doubling it.
 const RESERVE: u64 = 4 << 20;
 /// The length of a checksum in bytes.

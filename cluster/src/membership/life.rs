@@ -65,6 +65,7 @@ impl LocalNode {
         let raft_node = self.start_raft(identity, contents, summary).await?;
         tasks.essential("membership", Arc::clone(self).run_leader_tasks());
         tasks.essential("membership", Arc::clone(self).watch_raft());
+        tasks.essential("membership", raft_node.log.clone().compact(raft_node.raft.clone()));
         tasks.keep("greetings", self, LocalNode::search_leader);
         tasks.keep("greetings", self, LocalNode::watch_releases);
         tasks.keep("address-book", self, LocalNode::update_address_book);
@@ -174,10 +175,10 @@ impl LocalNode {
             Network { cluster: identity.cluster, channels: Arc::clone(&self.channels), book: Arc::clone(&self.book) };
         let machine = Machine::new(contents.snapshot.take(), self.writer.clone(), summary, self.state.clone());
         let log = Log::new(&mut contents, self.writer.clone());
-        let raft = Raft::new(raft_id(identity.number), config, network, log, machine).await;
+        let raft = Raft::new(raft_id(identity.number), config, network, log.clone(), machine).await;
         let raft = raft.map_err(|error| format!("the Raft log cannot be used: {error}"))?;
         let grants = Mutex::new(Grants::new(identity.number, self.timing.clone(), Instant::now()));
-        Ok(self.raft_node.get_or_init(|| RaftNode { identity, raft, grants }))
+        Ok(self.raft_node.get_or_init(|| RaftNode { identity, raft, log, grants }))
     }
 
     /// Completes the forming of a cluster, even if an earlier process of this node began it.

@@ -6,20 +6,33 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
 use std::sync::Arc;
+use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, alias};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::disk::{Contents, Edit, Item};
-use super::raft::{Entry, LogId, Types, Vote};
+use super::raft::{Entry, LogId, Metrics, Raft, Types, Vote};
+use super::wire;
 use super::writer::Writer;
+
+/// A snapshot replaces the log when entries of this many encoded bytes have been added. openraft counts only
+/// entries, but one report of a failover has up to 400 kB in memory.
+const MOST_ADDED_BYTES: usize = 256 << 10;
+
+/// The time that followers get to fetch those entries. A slower one is sent the snapshot.
+const GRACE: Duration = Duration::from_secs(1);
 
 /// The log store that openraft uses. Its clones are readers.
 #[derive(Clone)]
 pub(super) struct Log {
     cached: Arc<Mutex<Cached>>,
+    /// The encoded bytes of the entries that have been added since the last compaction.
+    added: watch::Sender<usize>,
     writer: Writer,
 }
 
@@ -40,7 +53,24 @@ impl Log {
             committed: contents.committed,
             purged: contents.purged,
         };
-        Log { cached: Arc::new(Mutex::new(cached)), writer }
+        let added = watch::Sender::new(cached.entries.values().map(|entry| wire::encode(entry).len()).sum());
+        Log { cached: Arc::new(Mutex::new(cached)), added, writer }
+    }
+
+    /// Replaces the log by a snapshot whenever it has grown large. Never returns.
+    pub(super) async fn compact(self, raft: Raft) {
+        let mut added = self.added.subscribe();
+        while added.wait_for(|bytes| *bytes > MOST_ADDED_BYTES).await.is_ok() {
+            tokio::time::sleep(GRACE).await;
+            let bytes = *added.borrow();
+            let Some(applied) = raft.metrics().borrow_watched().last_applied else { continue };
+            let _stopped = raft.trigger().snapshot().await;
+            let is_included = |metrics: &Metrics| metrics.snapshot >= Some(applied);
+            if raft.wait(Some(GRACE)).metrics(is_included, "a snapshot").await.is_ok() {
+                let _stopped = raft.trigger().purge_log(applied.index).await;
+                self.added.send_modify(|added| *added -= bytes);
+            }
+        }
     }
 }
 
@@ -100,6 +130,7 @@ impl RaftLogStorage<Types> for Log {
         {
             let mut cached = self.cached.lock();
             for entry in entries {
+                self.added.send_modify(|added| *added += wire::encode(&entry).len());
                 edits.push(Edit::append(&entry));
                 cached.entries.insert(entry.index(), entry);
             }

@@ -17,6 +17,7 @@ use super::disk::Identity;
 use super::forming::{Candidates, Greeting};
 use super::grants::{Grants, Leadership};
 use super::lease::NodeLease;
+use super::log::Log;
 use super::origin::OriginCheck;
 use super::raft::{Metrics, Raft, number_of};
 use super::summary::Summary;
@@ -79,6 +80,7 @@ pub(super) struct LocalNode {
 pub(super) struct RaftNode {
     pub(super) identity: Identity,
     pub(super) raft: Raft,
+    pub(super) log: Log,
     pub(super) grants: Mutex<Grants>,
 }
 

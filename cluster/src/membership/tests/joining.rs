@@ -159,6 +159,23 @@ async fn a_node_that_has_lost_its_log_gets_another_number() {
     }
 }
 
+/// The log is in memory, and each failover adds reports of all slots to it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_few_large_entries_are_replaced_by_a_snapshot() {
+    let directories = directories(2);
+    let first = NodeSetup::new(1).await.on_disk(&directories[0]).start(&[], 1).await;
+    first.joined().await;
+    let text = |round: usize| format!("# {round} {}", "x".repeat(50_000));
+    for round in 0..6 {
+        first.membership.propose(StateChange::SetGroups { text: text(round), over: None }).await.expect("it leads");
+    }
+    eventually("there is a snapshot", || first.membership.status().snapshot.is_some()).await;
+    let second = NodeSetup::new(2).await.on_disk(&directories[1]).join_through(&first).await;
+    second.until("it has all changes", |state| state.groups().is_some_and(|groups| groups.text == text(5))).await;
+    second.crash().await;
+    first.crash().await;
+}
+
 /// Snapshots replace the log, and a new node starts from one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_log_is_replaced_by_a_snapshot() {
