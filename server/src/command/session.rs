@@ -110,7 +110,7 @@ pub(crate) struct RunState {
     /// True while a command runs with the results of its loads.
     pub(crate) follows_loads: bool,
     /// Set while a request runs that has waited for memory.
-    pub(crate) reserve_ticket: Option<crate::keyspace::upkeep::reserve::Ticket>,
+    pub(crate) reserve_ticket: Option<crate::keyspace::upkeep::reserve::MemoryTicket>,
     /// The results of the earlier runs of a request about scripts. `None` between requests.
     pub(crate) script: Option<Box<ScriptRequest>>,
     /// The changes of the run under way. `None` between runs, and for most runs.

@@ -25,7 +25,7 @@ use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
 use crate::command::server::monitor;
 use crate::command::session::{EntryPort, Session};
-use crate::keyspace::upkeep::reserve::Turn;
+use crate::keyspace::upkeep::reserve::MemoryTurn;
 use crate::redis::tracking;
 use crate::redis::waiting::WaitingRequest;
 
@@ -270,7 +270,7 @@ impl Engine {
         load_results: &[LoadResult],
         mut bytes: usize,
     ) -> Result<Step, CommandError> {
-        let mut turn = Turn::last(&self.node.upkeep);
+        let mut turn = MemoryTurn::last(&self.node.upkeep);
         loop {
             let has_room = turn.wait_for(bytes).await.is_some();
             session.run.reserve_ticket = Some(turn.ticket());

@@ -92,7 +92,7 @@ use super::clients::id::ClientId;
 use super::pubsub::PubSub;
 use crate::core::Core;
 use broadcast::Prefixes;
-use holders::Holders;
+use holders::CopyHolders;
 use subscribers::Subscribers;
 use subscriptions::Subscriptions;
 use table::TrackingTable;
@@ -175,7 +175,7 @@ pub struct Tracking {
     /// of the replicas cause invalidations, too.
     has_replica_readers: AtomicBool,
     pub subscribers: Subscribers,
-    pub holders: Holders,
+    pub holders: CopyHolders,
     pub subscriptions: Subscriptions,
     /// Held while [`crate::redis::tracking::notify::decide`] switches the store's reports on or
     /// off.
@@ -198,7 +198,7 @@ impl Tracking {
             trackers,
             has_replica_readers,
             subscribers,
-            holders: Holders::default(),
+            holders: CopyHolders::default(),
             subscriptions,
             switch,
             in_transit: RwLock::default(),

@@ -6,7 +6,7 @@ use super::Call;
 use super::spec::Flags;
 use crate::base::error::CommandError;
 use crate::keyspace::upkeep::Upkeep;
-use crate::keyspace::upkeep::reserve::{self, Reservation, Ticket};
+use crate::keyspace::upkeep::reserve::{self, MemoryTicket, Reservation};
 
 /// A long reply is kept in pieces of this many bytes. Growing it then copies little, and each piece is
 /// freed when it is sent.
@@ -26,7 +26,7 @@ pub struct Room<'c> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Terms {
     /// The run is discarded, and the engine makes room. The next run has a ticket.
-    Waits(Option<Ticket>),
+    Waits(Option<MemoryTicket>),
     /// The command fails. It is part of a script or a transaction, which cannot run again.
     Fails,
     /// The command goes on.

@@ -21,7 +21,7 @@ use crate::base::peer_topic::PeerTopic;
 use crate::command::query::HolderRequest;
 use crate::command::session::Session;
 use crate::engine::Engine;
-use crate::redis::tracking::holders::{self, LONGEST_LEASE, Renewal, Revocation};
+use crate::redis::tracking::holders::{self, HolderRenewal, LONGEST_LEASE, Revocation};
 use crate::redis::tracking::{Mode, Tracks};
 
 impl Engine {
@@ -69,7 +69,11 @@ impl Engine {
     }
 
     /// Call it after the renewal's barrier.
-    pub(super) async fn grant_lease(&self, renewal: Renewal, deadline: Instant) -> Result<Duration, CommandError> {
+    pub(super) async fn grant_lease(
+        &self,
+        renewal: HolderRenewal,
+        deadline: Instant,
+    ) -> Result<Duration, CommandError> {
         let late = CommandError::text("TRYAGAIN the sidecar has not confirmed its invalidations");
         let group_of = |key: &[u8]| self.answering_group(key);
         Ok(timeout_at(deadline, renewal.grant(&self.node.tracking, &group_of)).await.or(Err(late))??)

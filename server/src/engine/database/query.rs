@@ -14,7 +14,7 @@ use crate::cache::queries::report;
 use crate::command::query::{self, PortRequest, QueryRequest};
 use crate::command::session::Session;
 use crate::engine::{Engine, FirstRun, Request, Step};
-use crate::redis::tracking::holders::{self, Renewal, Revocation};
+use crate::redis::tracking::holders::{self, HolderRenewal, Revocation};
 
 /// The time limit of a barrier for a port's reads. They go to Postgres long before.
 const PORT_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -81,8 +81,11 @@ impl Engine {
         cache.check_release_for_ports().map_err(error)?;
         match request {
             PortRequest::Sync => {
-                let renewal =
-                    args.get(2).map(|name| holders::find(&self.node.tracking, name)).transpose()?.map(Renewal::begin);
+                let renewal = args
+                    .get(2)
+                    .map(|name| holders::find(&self.node.tracking, name))
+                    .transpose()?
+                    .map(HolderRenewal::begin);
                 let synced = sync_to(cache, Scope::Ports, PORT_SYNC_TIMEOUT).await;
                 let position = self.conclude_sync(session, synced, deadline, reply).await?;
                 let lease = if let Some(renewal) = renewal {

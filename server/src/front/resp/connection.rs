@@ -499,7 +499,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
             return Ok(());
         }
         let Connection { session, engine, buffers: Some(buffers), .. } = self else { return Ok(()) };
-        let mut turn = reserve::Turn::last(&engine.node().upkeep);
+        let mut turn = reserve::MemoryTurn::last(&engine.node().upkeep);
         let room = turn.wait_for(buffers.growth(missing));
         let Some(_reservation) = wait_for_request(&session.client, engine, room).await? else {
             buffers.reply.error(CommandError::NO_ROOM);

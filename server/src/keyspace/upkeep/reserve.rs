@@ -8,7 +8,7 @@
 //! 2. Each of the node's buffers has a [budget](crate::base::budget), and [gives way](super::buffers) above
 //!    `maxmemory`.
 //! 3. A large request, reply or result gets a [`Reservation`] before it allocates. If the reserve is short,
-//!    it waits for its [`Turn`] while the node drops loaded entries, and then fails by itself. A reply
+//!    it waits for its [`MemoryTurn`] while the node drops loaded entries, and then fails by itself. A reply
 //!    from another node waits in the same way, but is then read in any case.
 //! 4. A save or a transfer can hold values that have left the store, and large replies can hold the keys'
 //!    unused share. Above the ceiling, writes and replicas [wait](must_wait) until this memory is freed.
@@ -17,7 +17,7 @@
 
 mod queue;
 
-pub use queue::Ticket;
+pub use queue::MemoryTicket;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -89,17 +89,17 @@ pub struct Reservation<'u> {
 }
 
 /// A request's place among those that wait for memory. Keep it until the request has allocated.
-pub struct Turn<'u> {
+pub struct MemoryTurn<'u> {
     upkeep: &'u Upkeep,
-    ticket: Ticket,
+    ticket: MemoryTicket,
     /// True while the request keeps the order of arrival, and has got all that it has waited for.
     is_regular: bool,
 }
 
 /// Reserves `bytes` of the `total` that a request needs so far, if they fit below the ceiling now. They must
 /// leave room for an earlier request, and for the keys that a sync may bring.
-pub fn take(upkeep: &Upkeep, bytes: usize, total: usize, ticket: Option<Ticket>) -> Option<Reservation<'_>> {
-    if ticket == Some(Ticket::LAST_TRY) {
+pub fn take(upkeep: &Upkeep, bytes: usize, total: usize, ticket: Option<MemoryTicket>) -> Option<Reservation<'_>> {
+    if ticket == Some(MemoryTicket::LAST_TRY) {
         return take_below(upkeep, bytes, urgent_ceiling(upkeep));
     }
     let (core, mut kept) = (&upkeep.core, upkeep.reserve.queue.kept_from(ticket, total as u64));
@@ -121,18 +121,18 @@ fn take_below(upkeep: &Upkeep, bytes: usize, limit: u64) -> Option<Reservation<'
     (memory::used() + promised <= limit).then_some(reservation)
 }
 
-impl<'u> Turn<'u> {
-    pub fn last(upkeep: &'u Upkeep) -> Turn<'u> {
-        Turn { upkeep, ticket: upkeep.reserve.queue.join_back(), is_regular: true }
+impl<'u> MemoryTurn<'u> {
+    pub fn last(upkeep: &'u Upkeep) -> MemoryTurn<'u> {
+        MemoryTurn { upkeep, ticket: upkeep.reserve.queue.join_back(), is_regular: true }
     }
 
-    fn first(upkeep: &'u Upkeep) -> Turn<'u> {
-        Turn { upkeep, ticket: upkeep.reserve.queue.join_front(), is_regular: false }
+    fn first(upkeep: &'u Upkeep) -> MemoryTurn<'u> {
+        MemoryTurn { upkeep, ticket: upkeep.reserve.queue.join_front(), is_regular: false }
     }
 
     /// Lets [`take`] recognize the request.
-    pub fn ticket(&self) -> Ticket {
-        if self.is_regular { self.ticket } else { Ticket::LAST_TRY }
+    pub fn ticket(&self) -> MemoryTicket {
+        if self.is_regular { self.ticket } else { MemoryTicket::LAST_TRY }
     }
 
     /// Makes room for `bytes`, and waits for memory that is about to be freed.
@@ -155,7 +155,7 @@ impl<'u> Turn<'u> {
                     let (used, holes) = (memory::used(), upkeep.reserve.holes.load(Relaxed));
                     warn!(bytes, used, holes, "a large request or reply has waited in vain for memory");
                 }
-                return take(upkeep, bytes, bytes, Some(Ticket::LAST_TRY));
+                return take(upkeep, bytes, bytes, Some(MemoryTicket::LAST_TRY));
             }
             free_some(upkeep).await;
         }
@@ -181,7 +181,7 @@ pub fn pace_forwarded_replies(upkeep: &Arc<Upkeep>) {
         let upkeep = upkeep.upgrade();
         Box::pin(async move {
             if let Some(upkeep) = upkeep {
-                Turn::first(&upkeep).wait_for(bytes).await;
+                MemoryTurn::first(&upkeep).wait_for(bytes).await;
             }
         })
     });
@@ -282,7 +282,7 @@ impl Drop for Reservation<'_> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for MemoryTurn<'_> {
     fn drop(&mut self) {
         self.upkeep.reserve.queue.leave(self.ticket, self.is_regular);
     }

@@ -10,7 +10,7 @@
 //!    own, or has no lease any more. In any doubt, all copies are invalidated.
 //! 3. A lease is renewed only after a barrier, and only if the holder has confirmed all that [`revoke`] has
 //!    required. So a holder that confirms nothing delays commits once.
-//! 4. A holder without a lease and without a [`Renewal`] needs no wait, because its next barrier begins later.
+//! 4. A holder without a lease and without a [`HolderRenewal`] needs no wait, because its next barrier begins later.
 //! 5. A lease never outlasts the node's own, so a node that is down has no holders. A new process waits until
 //!    the leases of the former one have ended. A node that leaves or is drained grants none.
 //! 6. An owner removes the entries of an invalidated group in the background, which may take long. So a
@@ -49,7 +49,7 @@ const MAX_QUERIES: usize = 2048;
 /// The most bytes in one holder's queue. Beyond them, it ends, and starts again without copies.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
-pub struct Holders {
+pub struct CopyHolders {
     all: RwLock<HashMap<ReaderId, Arc<Holder>>>,
     queries: Mutex<HashMap<QueryDigest, HeldQuery>>,
     began: Instant,
@@ -84,7 +84,7 @@ struct HolderLease {
 }
 
 /// A holder's request for a lease. It must begin before the holder's barrier.
-pub struct Renewal {
+pub struct HolderRenewal {
     holder: Arc<Holder>,
     began: Instant,
 }
@@ -218,14 +218,14 @@ impl From<HolderError> for CommandError {
     }
 }
 
-impl Default for Holders {
-    fn default() -> Holders {
+impl Default for CopyHolders {
+    fn default() -> CopyHolders {
         let (all, queries, drained_at, is_closed) = Default::default();
-        Holders { all, queries, began: Instant::now(), drained_at, is_closed }
+        CopyHolders { all, queries, began: Instant::now(), drained_at, is_closed }
     }
 }
 
-impl Holders {
+impl CopyHolders {
     /// Call it before a holder reads the key.
     pub fn note_read(&self, key: &[u8]) {
         let (Some(digest), mut queries) = (QueryDigest::of_key(key), self.queries.lock()) else { return };
@@ -324,10 +324,10 @@ impl HolderLease {
     }
 }
 
-impl Renewal {
-    pub fn begin(holder: Arc<Holder>) -> Renewal {
+impl HolderRenewal {
+    pub fn begin(holder: Arc<Holder>) -> HolderRenewal {
         holder.lease.send_modify(|lease| lease.renewals += 1);
-        Renewal { holder, began: Instant::now() }
+        HolderRenewal { holder, began: Instant::now() }
     }
 
     /// Call it after the barrier. Returns the length of the lease, from the start of the holder's request.
@@ -359,7 +359,7 @@ impl Renewal {
     }
 }
 
-impl Drop for Renewal {
+impl Drop for HolderRenewal {
     fn drop(&mut self) {
         self.holder.lease.send_modify(|lease| lease.renewals -= 1);
     }

@@ -16,51 +16,51 @@ pub(super) struct Queue(Mutex<Waiting>);
 
 #[derive(Default)]
 struct Waiting {
-    requests: VecDeque<(Ticket, u64)>,
+    requests: VecDeque<(MemoryTicket, u64)>,
     issued: u64,
     served: u64,
 }
 
 /// Names a request in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ticket(u64);
+pub struct MemoryTicket(u64);
 
-impl Ticket {
+impl MemoryTicket {
     /// For a request that has waited in vain. It may take any memory that is free.
-    pub(super) const LAST_TRY: Ticket = Ticket(0);
+    pub(super) const LAST_TRY: MemoryTicket = MemoryTicket(0);
 }
 
 impl Queue {
-    pub(super) fn join_back(&self) -> Ticket {
+    pub(super) fn join_back(&self) -> MemoryTicket {
         self.join_at(usize::MAX)
     }
 
-    pub(super) fn join_front(&self) -> Ticket {
+    pub(super) fn join_front(&self) -> MemoryTicket {
         self.join_at(0)
     }
 
-    fn join_at(&self, place: usize) -> Ticket {
+    fn join_at(&self, place: usize) -> MemoryTicket {
         let Waiting { requests, issued, .. } = &mut *self.0.lock();
         *issued += 1;
-        requests.insert(place.min(requests.len()), (Ticket(*issued), 0));
-        Ticket(*issued)
+        requests.insert(place.min(requests.len()), (MemoryTicket(*issued), 0));
+        MemoryTicket(*issued)
     }
 
-    pub(super) fn set_need(&self, ticket: Ticket, bytes: u64) {
+    pub(super) fn set_need(&self, ticket: MemoryTicket, bytes: u64) {
         if let Some((_, need)) = self.0.lock().requests.iter_mut().find(|(other, _)| *other == ticket) {
             *need = bytes;
         }
     }
 
     /// `is_served` is true if the request has got its memory in its turn.
-    pub(super) fn leave(&self, ticket: Ticket, is_served: bool) {
+    pub(super) fn leave(&self, ticket: MemoryTicket, is_served: bool) {
         let mut waiting = self.0.lock();
         waiting.served += u64::from(is_served && waiting.requests.front().is_some_and(|(first, _)| *first == ticket));
         waiting.requests.retain(|(other, _)| *other != ticket);
     }
 
     /// The bytes that a request must leave free, if it needs `bytes` in all.
-    pub(super) fn kept_from(&self, ticket: Option<Ticket>, bytes: u64) -> u64 {
+    pub(super) fn kept_from(&self, ticket: Option<MemoryTicket>, bytes: u64) -> u64 {
         match self.0.lock().requests.front() {
             Some(&(first, need)) if Some(first) != ticket && bytes >= need / PASSING_PART => need,
             _ => 0,
@@ -81,7 +81,7 @@ impl Queue {
 mod tests {
     use super::*;
 
-    fn queue_of<const N: usize>(needs: [u64; N]) -> (Queue, [Ticket; N]) {
+    fn queue_of<const N: usize>(needs: [u64; N]) -> (Queue, [MemoryTicket; N]) {
         let queue = Queue::default();
         let tickets = needs.map(|need| {
             let ticket = queue.join_back();
