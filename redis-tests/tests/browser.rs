@@ -27,6 +27,13 @@ fn every_view_works_in_a_browser() {
 }
 
 #[test]
+fn the_views_know_learned_queries() {
+    let database = Database::start(&read("console/shop.sql"));
+    let options = ClusterOptions::with(&format!("--requirepass {PASSWORD} --cluster-secret {SECRET} --queries"));
+    drive_with("console/queries.mjs", Cluster::prepare(options.in_front_of(&database.url(), "")), &database);
+}
+
+#[test]
 fn insecure_nodes_tell_a_frontend_without_their_password_nothing() {
     let options = ClusterOptions { nodes: 1, ..ClusterOptions::with(&format!("--requirepass {PASSWORD} --insecure")) };
     let mut cluster = Cluster::prepare(options);
@@ -50,10 +57,17 @@ fn the_cost_of_an_open_console() {
 
 /// Starts the shop, and runs a program with its addresses.
 fn drive(script: &str) -> (Cluster, Database) {
-    let read = |name| fs::read_to_string(script_path(name)).expect("a file of the shop");
     let database = Database::start(&read("console/shop.sql"));
     let options = ClusterOptions::with(&format!("--requirepass {PASSWORD} --cluster-secret {SECRET} --maxmemory 1gb"));
-    let mut cluster = Cluster::prepare(options.in_front_of(&database.url(), &read("console/groups.toml")));
+    let cluster = Cluster::prepare(options.in_front_of(&database.url(), &read("console/groups.toml")));
+    (drive_with(script, cluster, &database), database)
+}
+
+fn read(name: &str) -> String {
+    fs::read_to_string(script_path(name)).expect("a file of the shop")
+}
+
+fn drive_with(script: &str, mut cluster: Cluster, database: &Database) -> Cluster {
     for (node, zone) in cluster.nodes.iter_mut().zip(["eu-west-1a", "eu-west-1b", "eu-west-1c"]) {
         node.add_args(&["--zone", zone]);
         node.start();
@@ -67,7 +81,7 @@ fn drive(script: &str) -> (Cluster, Database) {
         args.push(format!("{} {}", process.host(), process.process_id().expect("it runs")));
     }
     print!("{}", run_script("node", script, &args));
-    (cluster, database)
+    cluster
 }
 
 fn view(process: &NodeProcess, name: &str) -> String {

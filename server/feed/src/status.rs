@@ -64,8 +64,10 @@ pub struct FeedStatus {
     pub aside: BTreeSet<String>,
     /// The learned queries that the feed cannot follow, each with the reason. They are not in `excluded`.
     pub refused_queries: Vec<(String, String)>,
-    /// For each declared group, the derived rules that remove every key: the table and the sentence.
+    /// For each group, the derived rules that remove every key: the table and the sentence.
     pub wide_rules: Arc<BTreeMap<String, Vec<(TableName, String)>>>,
+    /// For each learned query, its rules in words. The cluster's state has them only for declared groups.
+    pub query_rules: Arc<BTreeMap<String, Vec<String>>>,
     /// The time that the feed has spent on deriving rules and looking up tables.
     pub catalog_read_time: Duration,
     /// The error of the current interruption. Empty while the feed reports changes.

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::{MemberStatus, NodeNumber, Topology, TopologyNode};
+use forebay_origin::QueryDigest;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,7 @@ enum Question {
     Groups,
     Changes,
     Trouble,
+    Query(QueryDigest),
 }
 
 /// A member without an answer.
@@ -84,6 +86,7 @@ async fn answer(node: Node, question: Question) -> Vec<u8> {
         Question::Groups => encode(Ok(groups::activity_here(&node))),
         Question::Changes => encode(Ok(changes::ChangesView::here(&node))),
         Question::Trouble => encode(Ok(trouble::TroubleView::here(&node))),
+        Question::Query(digest) => encode(Ok(queries::QueryDetails::here(&node, digest))),
     });
     answering.await.unwrap_or_else(|_| encode::<()>(Err(Silence::Unreachable)))
 }

@@ -479,11 +479,14 @@ impl FeedContext {
         let delayed = groups.iter().filter(is_delayed).map(|group| &*group.name).collect();
         let refused = learned::refused(catalog, &self.learned, &delayed);
         self.health.update(|status| status.refused_queries = refused);
-        let own = groups.iter().filter(|group| group.change_feed() == Some(feed) && group.kind.is_declared());
+        let own = groups.iter().filter(|group| group.change_feed() == Some(feed));
         let wide_rules = own.clone().map(|group| (group.name.clone(), self.deriver.wide_rules(group).to_vec()));
         let wide_rules = Arc::new(wide_rules.filter(|(_, rules)| !rules.is_empty()).collect());
-        self.health.update(|status| status.wide_rules = wide_rules);
-        let excluded = own.filter(|group| !catalog.covered.contains_key(&group.name));
+        let queries = own.clone().filter(|group| !group.kind.is_declared());
+        let sentences = |group: &GroupConfig| (group.name.clone(), self.deriver.sentences(group).to_vec());
+        let query_rules = Arc::new(queries.map(sentences).collect());
+        self.health.update(|status| (status.wide_rules, status.query_rules) = (wide_rules, query_rules));
+        let excluded = own.filter(|group| group.kind.is_declared() && !catalog.covered.contains_key(&group.name));
         let faulty = BTreeSet::from_iter(catalog.diagnostics.iter().filter_map(Diagnostic::group));
         let broken = excluded.clone().filter(|group| faulty.contains(&*group.name));
         let name = |group: &GroupConfig| group.name.clone();

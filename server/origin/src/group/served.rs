@@ -304,6 +304,11 @@ impl Groups {
         self.by_digest.iter().map(|(digest, place)| (*digest, &self.served[*place].rules))
     }
 
+    /// The digest of the learned query whose group has this name.
+    pub fn digest_of(&self, name: &str) -> Option<QueryDigest> {
+        QueryDigest::of_key(self.named(name)?.rules.group.key.prefix())
+    }
+
     /// The current counters of the group with this name.
     pub fn status_of(&self, name: &str) -> Option<GroupStatus> {
         self.named(name).map(|served| served.load.status())

@@ -16,6 +16,7 @@ pub(super) const KEY_PREFIX: &str = "__forebay__:query:";
 
 /// The hexadecimal digits of a digest. They hold 160 bits of a SHA-256.
 const DIGITS: usize = 40;
+const SHORT_DIGITS: usize = 8;
 
 /// The most bytes of a request's parameters, because they become a part of its key.
 const MAX_PARAMETER_BYTES: usize = 16 << 10;
@@ -43,6 +44,11 @@ impl QueryDigest {
     #[inline]
     pub fn of_key(key: &[u8]) -> Option<QueryDigest> {
         key.strip_prefix(KEY_PREFIX.as_bytes())?.first_chunk().copied().map(QueryDigest)
+    }
+
+    /// The first digits, by which the console names the query.
+    pub fn short(self) -> String {
+        self.0[..SHORT_DIGITS].iter().copied().map(char::from).collect()
     }
 
     /// The beginning of all keys of this query.

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use forebay_origin::JsonText;
+use forebay_origin::{JsonText, QueryDigest};
 use forebay_store::UnixMillis;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,8 @@ pub struct AppliedCommit {
     /// The changed keys that had an entry.
     pub removed: u64,
     pub whole_groups: Vec<String>,
+    /// The digests of the learned queries that have lost all results. `None` for one that has left since.
+    pub whole_queries: Vec<Option<QueryDigest>>,
     /// From the commit until no node served the old values. If the feed lacks the commit's time,
     /// the delay begins when the change arrives.
     pub delay_us: u64,

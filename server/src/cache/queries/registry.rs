@@ -57,6 +57,9 @@ pub(super) struct Usage {
     /// The errors that say nothing about the query.
     pub(super) outage_errors: u64,
     pub(super) last_error: Option<String>,
+    /// The results that commits have removed one by one, and the commits that have removed all.
+    pub(super) invalidated: u64,
+    pub(super) emptied: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -165,7 +168,9 @@ impl QueryRegistry {
     /// Notes a node's use of a learned query since its last report.
     pub(super) fn add_usage(&mut self, digest: QueryDigest, usage: &Usage, now: Instant) {
         let Some(entry) = self.entries.get_mut(&digest) else { return };
-        entry.used_at = now;
+        if usage.reads + usage.loads > 0 {
+            entry.used_at = now;
+        }
         entry.total.add(usage);
         if entry.is_out(now) {
             return;
@@ -323,12 +328,11 @@ impl Entry {
             return self.fail(format!("its loads fail: {}", last_error.as_deref().unwrap_or_default()), now);
         }
         if reads >= READS_OF_WINDOW {
-            let is_poor = std::mem::take(&mut self.window).hits() * READS_PER_HIT < reads;
-            self.poor_windows = if is_poor { self.poor_windows + 1 } else { 0 };
-        }
-        let reason = "too few of its reads hit: its parameters do not repeat, or its rows change too often";
-        if self.poor_windows >= POOR_WINDOWS {
-            self.refuse(reason.to_owned(), now);
+            let window = std::mem::take(&mut self.window);
+            self.poor_windows = if window.hits() * READS_PER_HIT < reads { self.poor_windows + 1 } else { 0 };
+            if self.poor_windows >= POOR_WINDOWS {
+                self.refuse(format!("too few of its reads hit: {}", window.cause_of_misses()), now);
+            }
         }
     }
 
@@ -358,7 +362,18 @@ impl Usage {
         self.reads.saturating_sub(self.misses)
     }
 
+    fn cause_of_misses(&self) -> String {
+        match self.emptied {
+            0 if 2 * self.invalidated < self.misses => "its parameters repeat too rarely".to_owned(),
+            0 => "its rows change before they are read again".to_owned(),
+            1 => format!("a commit has removed all its results within {} reads", self.reads),
+            commits => format!("{commits} commits have removed all its results within {} reads", self.reads),
+        }
+    }
+
     fn add(&mut self, more: &Usage) {
+        self.invalidated += more.invalidated;
+        self.emptied += more.emptied;
         self.reads += more.reads;
         self.misses += more.misses;
         self.loads += more.loads;

@@ -111,9 +111,10 @@ fn new_usage(origin: &Origin, reported: &mut HashMap<String, Usage>) -> Vec<(Que
             continue;
         };
         let (reads, misses, loads, load_us) = (usage.reads, usage.misses, usage.loads, usage.query_us);
+        let (invalidated, emptied) = (usage.invalidated_keys, usage.invalidated_whole);
         let (old, new) = (
             before.remove(&name).unwrap_or_default(),
-            Usage { reads, misses, loads, load_us, errors, outage_errors, last_error: None },
+            Usage { reads, misses, loads, load_us, errors, outage_errors, last_error: None, invalidated, emptied },
         );
         if new != old {
             all.push((digest, Usage { last_error: last_error.map(|error| error.message), ..new.since(&old) }));
@@ -133,6 +134,8 @@ impl Usage {
             errors: self.errors - earlier.errors,
             outage_errors: self.outage_errors - earlier.outage_errors,
             last_error: None,
+            invalidated: self.invalidated - earlier.invalidated,
+            emptied: self.emptied - earlier.emptied,
         }
     }
 }

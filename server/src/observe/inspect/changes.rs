@@ -60,6 +60,7 @@ impl ChangesView {
         for commit in &mut self.commits {
             commit.tables.clear();
             commit.whole_groups.clear();
+            commit.whole_queries.clear();
         }
     }
 
@@ -71,6 +72,11 @@ impl ChangesView {
             transactions: status.counts.transactions,
             lag_ms: status.unconfirmed_for.as_millis() as u64,
         });
-        ChangesView { feeds: feeds.collect(), commits: node.telemetry.commits.newest(), silent: Vec::new() }
+        let (mut commits, groups) = (node.telemetry.commits.newest(), node.cache.served_groups());
+        for commit in &mut commits {
+            let learned = commit.whole_groups.extract_if(.., |name| forebay_origin::is_reserved_name(name));
+            commit.whole_queries = learned.map(|name| groups.as_ref()?.digest_of(&name)).collect();
+        }
+        ChangesView { feeds: feeds.collect(), commits, silent: Vec::new() }
     }
 }

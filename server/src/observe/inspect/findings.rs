@@ -9,7 +9,7 @@ use std::time::Duration;
 use forebay_cluster::NodeNumber;
 use forebay_feed::FeedState;
 use forebay_journal::dead_letters;
-use forebay_origin::{Diagnostic, Origin, TargetRole};
+use forebay_origin::{Diagnostic, Origin, QueryDigest, TargetRole};
 use serde::{Deserialize, Serialize};
 
 use super::{Silence, SilentMember};
@@ -31,7 +31,7 @@ const REPORT_PERIOD: Duration = Duration::from_secs(300);
 
 const CHECK: &str = "Run `forebay check` with the node's settings.";
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Finding {
     pub(super) level: Level,
     pub(super) problem: String,
@@ -39,14 +39,21 @@ pub(super) struct Finding {
     /// SQL that belongs to the advice.
     #[serde(default)]
     pub(super) script: String,
+    /// The learned query that it concerns.
+    #[serde(default)]
+    query: Option<QueryDigest>,
+    /// True if other problems follow from this one.
+    #[serde(default)]
+    is_cause: bool,
     /// The members that report it. Empty if it concerns the cluster.
     nodes: Vec<NodeNumber>,
 }
 
 /// The most urgent level comes first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Level {
+    #[default]
     Error,
     Warning,
 }
@@ -78,7 +85,7 @@ pub(super) fn of_node(node: &Node) -> Vec<Finding> {
     findings.writes(node);
     findings.events(node);
     findings.membership(node);
-    findings.0.sort_by_key(|finding| finding.level);
+    findings.0.sort_by_key(Finding::rank);
     findings.0.truncate(MAX_FINDINGS);
     findings.0
 }
@@ -89,7 +96,7 @@ pub(super) fn lack_of_groups(counts: &[(NodeNumber, usize)]) -> Option<Finding> 
     let (other, _) = counts.iter().find(|(_, count)| *count > 0)?;
     let problem = format!("Node {lacking} has no groups, so it cannot serve the rows of its slots.");
     let advice = format!("Restart it with the `--origin`, `--tables` and `--groups` of node {other}.");
-    Some(Finding { level: Level::Error, problem, advice, script: String::new(), nodes: Vec::new() })
+    Some(Finding { level: Level::Error, problem, advice, ..Finding::default() })
 }
 
 /// Adds a member's findings. A problem of several members is listed once.
@@ -102,20 +109,31 @@ pub(super) fn merge(all: &mut Vec<Finding>, member: NodeNumber, own: Vec<Finding
     }
 }
 
-impl Findings {
-    fn add(&mut self, level: Level, problem: &str, advice: &str) {
-        self.0.push(Finding {
-            level,
-            problem: sentence(problem),
-            advice: sentence(advice),
-            script: String::new(),
-            nodes: Vec::new(),
-        });
+impl Finding {
+    fn new(level: Level, problem: &str, advice: &str) -> Finding {
+        Finding { level, problem: sentence(problem), advice: sentence(advice), ..Finding::default() }
     }
 
-    fn diagnostic(&mut self, level: Level, diagnostic: &Diagnostic) {
+    /// The lowest rank is the most urgent one.
+    pub(super) fn rank(&self) -> (Level, bool) {
+        (self.level, !self.is_cause)
+    }
+}
+
+impl Findings {
+    fn add(&mut self, level: Level, problem: &str, advice: &str) {
+        self.0.push(Finding::new(level, problem, advice));
+    }
+
+    fn add_cause(&mut self, level: Level, problem: &str, advice: &str) {
+        self.0.push(Finding { is_cause: true, ..Finding::new(level, problem, advice) });
+    }
+
+    fn diagnostic(&mut self, level: Level, diagnostic: &Diagnostic, origin: &Origin) {
         let advice = if diagnostic.hint.is_empty() { CHECK } else { &diagnostic.hint };
-        self.add(level, &format!("{}: {}", diagnostic.place, diagnostic.problem), advice);
+        let query = diagnostic.group().and_then(|name| origin.groups().digest_of(name));
+        let place = query.map_or_else(|| diagnostic.place.clone(), |query| format!("query `{}`", query.short()));
+        self.0.push(Finding { query, ..Finding::new(level, &format!("{place}: {}", diagnostic.problem), advice) });
     }
 
     fn contact(&mut self, node: &Node) {
@@ -129,7 +147,11 @@ impl Findings {
             }
             _ => return,
         };
-        self.add(Level::Error, &problem, "Start the missing nodes, and check `--join` and the peer and Raft ports");
+        self.add_cause(
+            Level::Error,
+            &problem,
+            "Start the missing nodes, and check `--join` and the peer and Raft ports",
+        );
     }
 
     fn silence(&mut self, SilentMember { node, reason }: &SilentMember) {
@@ -174,7 +196,7 @@ impl Findings {
         for target in origin.status().targets.iter().filter(|target| target.failing_for.is_some()) {
             let level = if target.role == TargetRole::Primary { Level::Error } else { Level::Warning };
             let advice = format!("Check the server and the network. The last error: {}", target.last_failure);
-            self.add(level, &format!("The database {} does not answer", target.url), &advice);
+            self.add_cause(level, &format!("The database {} does not answer", target.url), &advice);
         }
     }
 
@@ -204,7 +226,7 @@ impl Findings {
         solvable.extend(&scans);
         self.script(&solvable);
         for diagnostic in others {
-            self.diagnostic(Level::Warning, diagnostic);
+            self.diagnostic(Level::Warning, diagnostic, origin);
         }
         if let Some(notice) = unfollowed::notice(origin) {
             self.add(Level::Error, &notice, CHECK);
@@ -213,7 +235,7 @@ impl Findings {
 
     fn groups(&mut self, node: &Node, origin: &Origin) {
         for diagnostic in &node.cache.groups.agreed().diagnostics {
-            self.diagnostic(Level::Error, diagnostic);
+            self.diagnostic(Level::Error, diagnostic, origin);
         }
         for table in node.cache.groups.held.lock().keys() {
             let problem = format!("The new table `{table}` is not served, because that would delete existing keys");
@@ -221,7 +243,7 @@ impl Findings {
             self.add(Level::Error, &problem, advice);
         }
         let groups = origin.groups();
-        if groups.is_empty() {
+        if groups.is_empty() && !node.cache.learns_queries() {
             self.add(Level::Warning, "There are no groups, so no key is loaded", "Start with `--tables` or `--groups`");
         }
         for (group, status) in groups.with_status() {
@@ -294,4 +316,23 @@ fn sentence(text: &str) -> String {
     let mut letters = text.chars();
     let first = letters.next().into_iter().flat_map(char::to_uppercase);
     first.chain(letters).chain((!text.ends_with(['.', '?', ';'])).then_some('.')).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_comes_before_the_errors_that_follow_from_it() {
+        let mut findings = Findings::default();
+        findings.add_cause(Level::Warning, "a read replica does not answer", "");
+        findings.add(Level::Error, "the feed has stopped", "");
+        findings.add_cause(Level::Error, "the database does not answer", "");
+        findings.0.sort_by_key(Finding::rank);
+        let problems = Vec::from_iter(findings.0.iter().map(|finding| &*finding.problem));
+        assert_eq!(
+            problems,
+            ["The database does not answer.", "The feed has stopped.", "A read replica does not answer."]
+        );
+    }
 }

@@ -52,6 +52,8 @@ struct NodeState {
     /// 0 for no limit.
     max_memory_bytes: u64,
     groups: usize,
+    /// The learned queries. `None` if the node learns none.
+    queries: Option<usize>,
     usage: UsageCounts,
     /// Reverse queries and barriers.
     feed_queries: u64,
@@ -77,7 +79,7 @@ impl OverviewView {
             findings::merge(&mut findings, number, health.findings);
             nodes.insert(number.0, health.state);
         }
-        findings.sort_by_key(|finding| finding.level);
+        findings.sort_by_key(Finding::rank);
         let here = node.topology.load().number_here();
         OverviewView { version: env!("CARGO_PKG_VERSION"), here, now_ms, findings, points, nodes, silent }
     }
@@ -115,6 +117,7 @@ impl NodeHealth {
             memory_bytes: memory::used(),
             max_memory_bytes: node.settings.maxmemory.load(Relaxed),
             groups: groups.as_ref().map_or(0, |groups| groups.len()),
+            queries: groups.as_ref().filter(|_| node.cache.learns_queries()).map(|groups| groups.learned().count()),
             usage: groups.map(|groups| groups.usage()).unwrap_or_default(),
             feed_queries: node.cache.freshness.counts.feed_queries(),
             fresh_checks: checks.fresh,

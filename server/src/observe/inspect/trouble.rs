@@ -1,7 +1,7 @@
 //! The view with slow commands, hot and large keys, errors and dead letters.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use forebay_cluster::NodeNumber;
@@ -32,6 +32,9 @@ pub struct TroubleView {
     errors: Vec<LatestError>,
     error_replies: BTreeMap<String, u64>,
     dead_letters: Vec<DeadLetter>,
+    /// The lists that the user may not see.
+    #[serde(skip_deserializing)]
+    hidden: BTreeSet<&'static str>,
     #[serde(skip_deserializing)]
     silent: Vec<SilentMember>,
 }
@@ -84,6 +87,7 @@ impl TroubleView {
 
     pub fn hide_slow_log(&mut self) {
         self.slow.clear();
+        self.hidden.insert("slow");
     }
 
     /// Removes the keys that only SCAN would show.
@@ -91,12 +95,15 @@ impl TroubleView {
         self.hot_keys.clear();
         self.large_keys.clear();
         self.dead_letters.clear();
+        self.hidden.extend(["hot_keys", "large_keys", "dead_letters"]);
     }
 
     /// Removes all lists that name keys, and the errors, which may quote keys and values.
     pub fn hide_keys(&mut self) {
-        let TroubleView { coverage, error_replies, silent, .. } = std::mem::take(self);
-        *self = TroubleView { coverage, error_replies, silent, ..TroubleView::default() };
+        self.hide_slow_log();
+        self.hide_key_lists();
+        self.errors.clear();
+        self.hidden.insert("errors");
     }
 
     pub(super) fn here(node: &Node) -> TroubleView {

@@ -125,6 +125,11 @@ impl Deriver {
         }
     }
 
+    /// The derived rules in words.
+    pub(crate) fn sentences(&self, group: &GroupConfig) -> &[String] {
+        self.analysis(group).map_or(&[], |analysis| &analysis.sentences)
+    }
+
     /// The derived rules that remove every key: the table and the sentence of each.
     pub(crate) fn wide_rules(&self, group: &GroupConfig) -> &[(TableName, String)] {
         self.analysis(group).map_or(&[], |analysis| &analysis.wide_rules)

@@ -195,7 +195,11 @@ fn sentence(group: &GroupConfig, rule: &Invalidation, path: &Path, uses: &[Use])
     let filters: Vec<String> = rule.refinement.filters.iter().map(Filter::to_string).collect();
     let rows = if filters.is_empty() { String::new() } else { format!(" where {}", filters.join(" and ")) };
     if rule.is_of_whole_group() {
-        return format!("a change of {table}{rows} removes every key of the group, because {}", cause(path, uses));
+        let all = if group.kind.is_declared() { "every key of the group" } else { "every result of the query" };
+        return format!("a change of {table}{rows} removes {all}, because {}", cause(path, uses));
+    }
+    if !group.kind.is_declared() {
+        return format!("a change of {table}{rows} removes the results whose parameters match the changed row");
     }
     let key = group.key.describe(|index| capture_in_words(&rule.refinement, path, index));
     let through: Vec<String> = path.stages().skip(1).map(|it| uses[it.usage].table().full_name().to_string()).collect();

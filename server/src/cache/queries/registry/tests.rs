@@ -58,6 +58,31 @@ fn the_most_wanted_queries_that_fit_come_first() {
 }
 
 #[test]
+fn the_reason_for_few_hits_names_their_cause() {
+    for (invalidated, emptied, cause) in [
+        (10, 0, "its parameters repeat too rarely"),
+        (150, 0, "its rows change before they are read again"),
+        (0, 30, "30 commits have removed all its results within 200 reads"),
+    ] {
+        let mut leader = Leader::with(&[]);
+        leader.set_learned(&["a"]);
+        for _ in 0..POOR_WINDOWS {
+            leader.read("a", &Usage { invalidated, emptied, ..reads(200, 190) });
+        }
+        assert_eq!(leader.want("a", 9)[0].reason, format!("too few of its reads hit: {cause}"));
+    }
+}
+
+#[test]
+fn commits_do_not_keep_an_unused_query() {
+    let mut leader = Leader::with(&[]);
+    leader.set_learned(&["a"]);
+    leader.now += UNUSED_FOR;
+    leader.read("a", &Usage { emptied: 1, ..Usage::default() });
+    assert_eq!(leader.leaving(), ["a"]);
+}
+
+#[test]
 fn a_query_with_few_hits_leaves_and_waits_longer_each_time() {
     let mut leader = Leader::with(&[]);
     for wait in [FIRST_REFUSAL, 2 * FIRST_REFUSAL] {

@@ -74,7 +74,9 @@ impl ViewRequest<'_> {
             }
             "queries" => {
                 self.require("forebay.queries").and_then(|()| self.permit(&[b"FOREBAY.QUERIES"]))?;
-                let view = QueriesView::gather(node).await;
+                let chosen = parameter(self.query, "query").map(|digits| digits.to_owned().try_into()).transpose();
+                let chosen = chosen.map_err(|_| (StatusCode::BAD_REQUEST, "`query` must be a digest".to_owned()))?;
+                let view = QueriesView::gather(node, chosen).await;
                 json(&view.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?)
             }
             "key" => keys::look(self).await,

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use forebay_feed::FeedStatus;
 use forebay_origin::{Diagnostic, Feed, Origin, Rules, TableName, script_of};
 
-use super::{CHECK, Findings, Level};
+use super::{CHECK, Finding, Findings, Level};
 use crate::node::Node;
+use crate::observe::inspect::queries::narrowing;
 
 /// A group with fewer recent invalidations, or with fewer reads meanwhile, costs little.
 const LEAST_COMMITS: u64 = 20;
@@ -40,8 +41,13 @@ impl Findings {
             let (reads, misses) = (now.reads.saturating_sub(before.reads), now.misses.saturating_sub(before.misses));
             // A feed leader without slots sees no misses.
             if (reads >= LEAST_READS && 2 * misses > reads) || node.roles.serves_none() {
-                let problem = format!("Changes of `{table}` keep invalidating every key of the group `{name}`");
-                self.add(Level::Warning, &problem, &remedy(rules, &table, feeds));
+                let query = groups.digest_of(&name);
+                let all = match query {
+                    Some(query) => format!("every result of the query `{}`", query.short()),
+                    None => format!("every key of the group `{name}`"),
+                };
+                let problem = format!("Changes of `{table}` keep invalidating {all}");
+                self.0.push(Finding { query, ..Finding::new(Level::Warning, &problem, &remedy(rules, &table, feeds)) });
             }
         }
     }
@@ -59,8 +65,9 @@ fn remedy(rules: &Rules, table: &str, feeds: &[(Feed, FeedStatus)]) -> String {
     }
     let derived = feeds.iter().filter_map(|(_, status)| status.wide_rules.get(&rules.group.name)).flatten();
     let mut wide = rules.wide_rules().chain(derived.map(|(named, sentence)| (named, sentence.clone())));
-    match wide.find(|(named, _)| is_table(named)).map(|(_, sentence)| sentence) {
-        Some(rule) => format!("{rule}. Select its rows by a capture, or replace `invalidated_by` by a `ttl`"),
+    match wide.find(|(named, _)| is_table(named)) {
+        Some((table, rule)) if !rules.group.kind.is_declared() => format!("{rule}. {}", narrowing(table)),
+        Some((_, rule)) => format!("{rule}. Select its rows by a capture, or replace `invalidated_by` by a `ttl`"),
         None => format!("Look for TRUNCATE, large transactions, and failed reverse queries in the log. {CHECK}"),
     }
 }

@@ -31,7 +31,9 @@ pub(super) fn groups(node: &Node) -> Section {
         return section;
     };
     let groups = origin.groups();
-    if groups.is_empty() {
+    if node.cache.learns_queries() {
+        section.note(format!("Learned queries: {}. `forebay queries` lists them.", groups.learned().count()));
+    } else if groups.is_empty() {
         section.note("There are no groups, so no key is loaded from the database.");
     }
     for diagnostic in &node.cache.groups.agreed().diagnostics {
@@ -116,7 +118,12 @@ pub(super) fn feeds(node: &Node) -> Section {
         section.note("There is no --origin, so there are no changes to follow.");
         return section;
     };
-    if !origin.groups().iter().any(|group| group.change_feed().is_some()) {
+    let groups = origin.groups();
+    if groups.is_empty() && node.cache.learns_queries() {
+        section.note("No query is cached yet, so there are no changes to follow.");
+        return section;
+    }
+    if !groups.with_learned().any(|group| group.change_feed().is_some()) {
         let note = "No group has `invalidated_by`, so a changed row becomes visible when the ttl of its key ends.";
         section.note(note);
         return section;

@@ -3,7 +3,8 @@
 /**
  * @typedef {string | {base64: string}} Bytes
  * @typedef {{node: number, reason: string}} Silent
- * @typedef {{level: string, problem: string, advice: string, script?: string, nodes: number[]}} Finding
+ * @typedef {{level: string, problem: string, advice: string, script?: string, query?: string | null,
+ *   nodes: number[]}} Finding
  * @typedef {Record<"at_ms" | "requests" | "hits" | "misses" | "group_reads" | "group_misses" | "queries" | "commits"
  *   | "loads" | "request_p99_us" | "query_mean_us" | "commit_delay_us" | "memory_bytes"
  *   | "feed_queries", number>} Point
@@ -11,7 +12,7 @@
  *   | "invalidated_whole", number>} Usage
  * @typedef {{uptime_ms: number, raft_role: string | null, connections: number, memory_bytes: number,
  *   max_memory_bytes: number, groups: number, usage: Usage, fresh_checks: number, stale_checks: number,
- *   feed_queries: number}} NodeState
+ *   feed_queries: number, queries: number | null}} NodeState
  * @typedef {{version: string, here: number | null, now_ms: number, findings: Finding[], points: Point[],
  *   nodes: Record<string, NodeState>, silent: Silent[]}} Overview
  *
@@ -30,7 +31,8 @@
  * @typedef {{keys: Bytes[], cursor: string | null}} Page
  *
  * @typedef {{at_ms: number, transaction: number | null, tables: string[], keys: Bytes[], changed: number,
- *   removed: number, whole_groups: string[], delay_us: number, gap: string | null}} Commit
+ *   removed: number, whole_groups: string[], whole_queries: (string | null)[], delay_us: number,
+ *   gap: string | null}} Commit
  * @typedef {{node: number, name: string, state: string, transactions: number, lag_ms: number}} Feed
  * @typedef {{feeds: Feed[], commits: Commit[], silent: Silent[]}} Changes
  *
@@ -45,10 +47,13 @@
  *   hot_keys: {db: number, key: Bytes, per_second: number}[],
  *   large_keys: {db: number, key: Bytes, type: string, bytes: number}[], coverage: number,
  *   errors: (Incident & {source: string, message: string, count: number})[], error_replies: Record<string, number>,
- *   dead_letters: (Incident & {group: string, key: Bytes, error: string})[], silent: Silent[]}} Trouble
+ *   dead_letters: (Incident & {group: string, key: Bytes, error: string})[], hidden: string[],
+ *   silent: Silent[]}} Trouble
  *
  * @typedef {{digest: string, sql: string, hits: number, misses: number, saved_ms: number, reason: string | null}} Query
- * @typedef {{cached: Query[], uncached: Query[], omitted: number}} Queries
+ * @typedef {{rules: string[], advice: string[]}} QueryDetails
+ * @typedef {{cached: Query[], uncached: Query[], omitted: number, chosen: Query | null,
+ *   details: QueryDetails | null}} Queries
  *
  * @typedef {{overview: Overview, groups: Groups, key: Key, keys: Page, changes: Changes, cluster: Cluster,
  *   trouble: Trouble, queries: Queries}} Responses

@@ -4,7 +4,7 @@
 import { get } from "./api.mjs";
 import { h } from "./dom.mjs";
 import { NONE, count, duration, period, plural, sentence, time } from "./format.mjs";
-import { badge, card, groupLink, incomplete, keyLink, note, table } from "./parts.mjs";
+import { badge, card, groupLink, incomplete, keyLink, note, queryLink, table } from "./parts.mjs";
 
 /** @type {import("./parts.mjs").View} */
 export async function changes() {
@@ -26,7 +26,8 @@ function draw({ feeds, commits, silent }) {
         Time: (commit) => h("time", time(commit.at_ms)),
         Table: (commit) => (commit.gap ? note(sentence(commit.gap)) : commit.tables.join(", ") || NONE),
         "Changed keys": keys,
-        "#Invalidated": (commit) => (commit.whole_groups.length ? "all" : count(commit.removed)),
+        "#Invalidated": (commit) =>
+          commit.whole_groups.length + commit.whole_queries.length ? "all" : count(commit.removed),
         "#Delay": (commit) => (commit.gap ? NONE : duration(commit.delay_us)),
         "#Transaction": (commit) => String(commit.transaction ?? NONE),
       }),
@@ -52,12 +53,13 @@ function feed({ name, state, node, transactions, lag_ms }) {
 }
 
 /** @param {Commit} commit */
-function keys({ keys, changed, whole_groups }) {
+function keys({ keys, changed, whole_groups, whole_queries }) {
   return h(
     "span.list",
     keys.map((key) => keyLink(key)),
     changed > keys.length &&
       h("span", keys.length > 0 ? `and ${count(changed - keys.length)} more` : plural(changed, "key")),
     whole_groups.map((group) => h("span", "all of ", groupLink(group))),
+    whole_queries.map((digest) => h("span", digest ? ["all of query ", queryLink(digest)] : "all of a former query")),
   );
 }

@@ -18,14 +18,15 @@ export async function cluster() {
 }
 
 /** @param {Cluster} cluster @param {Overview} overview */
-function draw(cluster, { nodes }) {
+function draw(cluster, { nodes, silent }) {
+  const unreachable = new Set(silent.filter(({ reason }) => reason === "unreachable").map(({ node }) => node));
   const zones = [...Map.groupBy(cluster.members, ({ zone }) => (zone === null ? "Nodes" : `Zone ${zone}`))];
   const cards = zones
     .toSorted(([a], [b]) => a.localeCompare(b))
     .map(([zone, members]) =>
       card(
         zone,
-        members.map((each) => member(each, cluster, nodes[each.node])),
+        members.map((each) => member(each, cluster, unreachable.has(each.node), nodes[each.node])),
       ),
     );
   const settings = facts({
@@ -36,8 +37,10 @@ function draw(cluster, { nodes }) {
   return h("div.split", h("div.stack", cards), h("div.stack", card("Ring", ring(cluster), settings), moves(cluster)));
 }
 
-/** @param {Member} member @param {Cluster} cluster @param {NodeState} [state] */
-function member({ node, address, standing, version, owned, replicated, syncing }, cluster, state) {
+/** @param {Member} member @param {Cluster} cluster @param {boolean} isUnreachable @param {NodeState} [state] */
+function member({ node, address, standing, version, owned, replicated, syncing }, cluster, isUnreachable, state) {
+  // Without a majority, the cluster cannot declare a node down.
+  const isGone = isUnreachable && standing === "up";
   return element(
     `article.member.${hue(node, cluster)}`,
     { "aria-label": `Node ${node}` },
@@ -45,10 +48,12 @@ function member({ node, address, standing, version, owned, replicated, syncing }
       "p.list",
       h("b", `Node ${node}`),
       h("code", address),
-      badge({ up: "good", down: "error", lost: "error" }[standing] ?? "warning", standing),
-      standing === "up" && !state && badge("warning", "no data"),
+      isGone
+        ? badge("error", "does not answer")
+        : badge({ up: "good", down: "error", lost: "error" }[standing] ?? "warning", standing),
+      standing === "up" && !isGone && !state && badge("warning", "no data"),
       state?.raft_role && badge(state.raft_role === "leader" ? "accent" : "plain", `Raft ${state.raft_role}`),
-      state && state.groups > 0 && cluster.feed_leader === node && badge("accent", "feed leader"),
+      state && state.groups + (state.queries ?? 0) > 0 && cluster.feed_leader === node && badge("accent", "feed leader"),
     ),
     facts({
       Slots: count(owned),

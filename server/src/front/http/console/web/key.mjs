@@ -10,7 +10,10 @@ import { sql, value } from "./value.mjs";
 
 const SUGGESTED_PATTERNS = 8;
 
-/** The error of the latest load. @type {{query: string, error: Error} | null} */
+/** The database may be repaired meanwhile, so the error of a load stays only this long. */
+const ERROR_MS = 10_000;
+
+/** The error of the latest load. @type {{query: string, error: Error, until: number} | null} */
 let failedLoad = null;
 
 /** @type {import("./parts.mjs").View} */
@@ -38,7 +41,7 @@ export async function key(query) {
 /** Loads the key, as a client's read does. @param {string} query */
 export async function loadKey(query) {
   const result = await get("key", `load=1&${query}`);
-  failedLoad = result instanceof Error ? { query, error: result } : null;
+  failedLoad = result instanceof Error ? { query, error: result, until: Date.now() + ERROR_MS } : null;
   forgetListing();
 }
 
@@ -63,7 +66,7 @@ function details({ node, explain, value: preview }, query) {
       "Value",
       h("p", badge(tone, label), " ", words),
       preview && value(explain.type ?? "", preview),
-      isLoadable && failedLoad?.query === query && failure(failedLoad.error),
+      isLoadable && failedLoad?.query === query && Date.now() < failedLoad.until && failure(failedLoad.error),
       isLoadable && h("p", element("button", { id: "load" }, "Load it from the database")),
     ),
     card(

@@ -13,16 +13,16 @@ export const overview = async () => draw;
 /** @param {Overview} overview */
 function draw({ points, nodes, silent }) {
   const states = Object.values(nodes);
-  const hasGroups = states.some((node) => node.groups > 0);
+  const hasDatabase = states.some((node) => node.groups > 0 || node.queries !== null);
   return [
-    hasGroups && savings(states, points.at(-1)),
+    hasDatabase && savings(states, points.at(-1)),
     h(
       "div.charts",
-      charts(states, hasGroups).map((each) => each && chart(points, each)),
+      charts(states, hasDatabase).map((each) => each && chart(points, each)),
     ),
-    !hasGroups &&
+    !hasDatabase &&
       states.length > 0 &&
-      note(prose("Start with `--origin` and `--tables all` to load keys from a database.")),
+      note(prose("Start with `--origin`, and with `--queries` or `--tables all`, to cache a database.")),
     incomplete(silent),
   ];
 }
@@ -40,7 +40,9 @@ function savings(nodes, latest) {
         `Hits (${percent(hitRatio(reads, misses))} of reads) and shared loads saved ${count(savedByGroups)}`,
         feedQueries > 0 ? `, and the feed cost ${count(feedQueries)}.` : ".",
       ]
-    : ["No client has read a row yet. ", link("#key", "Try a key"), "."];
+    : nodes[0].groups > 0
+      ? ["No client has read a row yet. ", link("#key", "Try a key"), "."]
+      : "No cached query has been read yet.";
   /** @param {string} name @param {string} detail */
   const stage = (name, detail) => h("div.stage", h("b", name), detail);
   /** @param {string} name @param {number} share */
@@ -57,13 +59,19 @@ function savings(nodes, latest) {
       pipe("reads", (latest?.group_reads ?? 0) / most, latest?.group_reads),
       stage("Forebay", plural(nodes.length, "node")),
       pipe("queries", sent / most, sent),
-      stage("Database", plural(nodes[0].groups, "group")),
+      stage("Database", sources(nodes[0])),
     ),
   );
 }
 
-/** @param {NodeState[]} nodes @param {boolean} hasGroups @returns {(Chart | false)[]} */
-function charts(nodes, hasGroups) {
+/** @param {NodeState} node */
+function sources({ groups, queries }) {
+  const kinds = [groups > 0 && plural(groups, "group"), queries !== null && plural(queries, "query", "queries")];
+  return kinds.filter(Boolean).join(", ");
+}
+
+/** @param {NodeState[]} nodes @param {boolean} hasDatabase @returns {(Chart | false)[]} */
+function charts(nodes, hasDatabase) {
   const limit = nodes.every((node) => node.max_memory_bytes) && sum(nodes, (node) => node.max_memory_bytes);
   const stale = Math.max(0, ...nodes.map((node) => node.stale_checks));
   const checks = Math.max(0, ...nodes.map((node) => node.fresh_checks)) + stale;
@@ -74,11 +82,11 @@ function charts(nodes, hasGroups) {
       format: percent,
       top: 1,
       series: {
-        ...(hasGroups && { groups: (point) => hitRatio(point.group_reads, point.group_misses) }),
+        ...(hasDatabase && { groups: (point) => hitRatio(point.group_reads, point.group_misses) }),
         "all keys": (point) => point.hits / (point.hits + point.misses),
       },
     },
-    hasGroups && {
+    hasDatabase && {
       title: "Queries",
       format: rate,
       series: {
@@ -91,10 +99,10 @@ function charts(nodes, hasGroups) {
       format: duration,
       series: {
         "command, p99": (point) => point.request_p99_us || NaN,
-        ...(hasGroups && { "query, mean": (point) => point.query_mean_us || NaN }),
+        ...(hasDatabase && { "query, mean": (point) => point.query_mean_us || NaN }),
       },
     },
-    hasGroups && {
+    hasDatabase && {
       title: "Freshness",
       format: duration,
       series: { "commit to invalidation, max": (point) => point.commit_delay_us || NaN },

@@ -24,6 +24,9 @@ export const keyLink = (key, db = 0) =>
 /** @param {string} name */
 export const groupLink = (name) => link(`#groups?group=${encoded(name)}`, name);
 
+/** The first digits of a learned query's digest name it. @param {string} digest */
+export const queryLink = (digest) => link(`#queries?query=${encoded(digest)}`, h("code", digest.slice(0, 8)));
+
 /** @param {string} tone @param {string} text */
 export const badge = (tone, text) => h(`span.badge.${tone}`, text);
 
@@ -41,8 +44,11 @@ export const bar = (share, text) =>
   h("span.bar", element("progress", { value: share || 0, "aria-hidden": "true" }), h("span", text));
 
 /** @param {Finding} finding @param {Content} [more] */
-export const notice = ({ level, problem, advice }, more) =>
-  h(`p.notice.${level}`, h("strong", prose(problem)), " ", prose(advice), " ", more);
+export const notice = ({ level, problem, advice, query }, more) =>
+  h(`p.notice.${level}`, h("strong", prose(problem)), " ", prose(advice), " ", query && showQuery(query), more);
+
+/** @param {string} digest */
+const showQuery = (digest) => h("span", "See ", queryLink(digest), ". ");
 
 /** @param {Silent[]} silent */
 export const incomplete = (silent) =>

@@ -1,47 +1,72 @@
 // The queries that applications send: what the cached ones save, and why the others are not cached.
 
-/** @import {Queries, Query} from "./api.mjs" */
+/** @import {Queries, Query, QueryDetails} from "./api.mjs" */
 import { get } from "./api.mjs";
 import { h } from "./dom.mjs";
 import { count, duration, hitRatio, percent, plural, sentence } from "./format.mjs";
-import { addressWith, bar, card, link, note, table } from "./parts.mjs";
+import { addressWith, bar, card, facts, link, note, prose, queryLink, table } from "./parts.mjs";
 import { sql } from "./value.mjs";
 
 /** The table shows both ends of a longer text, because the queries of an ORM differ in their last clauses. */
-const HEAD = 40;
+const HEAD = 60;
 const TAIL = 80;
+
+/** The query string of the latest refresh. */
+let opened = "";
 
 /** @type {import("./parts.mjs").View} */
 export async function queries(query) {
-  const data = await get("queries");
-  return data instanceof Error ? data : () => draw(data, new URLSearchParams(query));
+  const data = await get("queries", query);
+  // The chosen query stands above the tables.
+  if (query !== opened) scrollTo(0, 0);
+  opened = query;
+  return data instanceof Error ? data : () => draw(data);
 }
 
-/** @param {Queries} data @param {URLSearchParams} parameters */
-function draw({ cached, uncached, omitted }, parameters) {
-  const chosen = [...cached, ...uncached].find(({ digest }) => digest === parameters.get("query"));
-  /** @param {Query} query */
-  const ratio = ({ hits, misses }) => hitRatio(hits + misses, misses);
+/** @param {Queries} data */
+function draw({ cached, uncached, omitted, chosen, details }) {
+  /** @type {Record<string, (query: Query) => Element>} */
+  const names = { Name: ({ digest }) => queryLink(digest), Query: shortened };
   return [
-    chosen && card("Query", sql(chosen.sql)),
+    chosen && one(chosen, details),
     card(
       "Cached",
       table(cached, "No query is cached. Nodes learn the reads that applications repeat at a Postgres port.", {
-        Query: shortened,
-        "#Hits": (query) => count(query.hits),
+        ...names,
+        "#Hits": (query) => `≈ ${count(query.hits)}`,
         "#Hit ratio": (query) => bar(ratio(query), percent(ratio(query))),
-        "#Time saved": (query) => duration(query.saved_ms * 1000),
+        "#Time saved": (query) => `≈ ${duration(query.saved_ms * 1000)}`,
       }),
       cached.length > 0 && note("Each hit saves the database the average time of a load."),
     ),
     uncached.length > 0 &&
-      card("Not cached", table(uncached, "", { Query: shortened, Reason: (query) => sentence(query.reason ?? "") })),
+      card("Not cached", table(uncached, "", { ...names, Reason: (query) => sentence(query.reason ?? "") })),
     omitted > 0 && note(h("code", "forebay queries --all"), ` lists ${plural(omitted, "more query", "more queries")}.`),
   ];
 }
 
 /** @param {Query} query */
+const ratio = ({ hits, misses }) => hitRatio(hits + misses, misses);
+
+/** @param {Query} query @param {QueryDetails | null} details */
+function one(query, details) {
+  return card(
+    "Query",
+    sql(query.sql),
+    query.reason && h("p.notice.warning", `Not cached: ${query.reason}.`),
+    facts({ Name: queryLink(query.digest), Hits: `≈ ${count(query.hits)}`, Misses: count(query.misses) }),
+    details &&
+      h(
+        "ul",
+        details.rules.map((rule) => h("li", prose(sentence(rule)))),
+      ),
+    details?.advice.map((advice) => h("p.notice.warning", prose(sentence(advice)))),
+  );
+}
+
+/** An ORM's list of columns would fill the label. @param {Query} query */
 function shortened({ digest, sql }) {
-  const text = sql.length > HEAD + TAIL ? `${sql.slice(0, HEAD)} … ${sql.slice(-TAIL)}` : sql;
+  const clauses = sql.length > HEAD + TAIL ? sql.replace(/^\s*SELECT\s.*?\sFROM\s/is, "SELECT … FROM ") : sql;
+  const text = clauses.length > HEAD + TAIL ? `${clauses.slice(0, HEAD)} … ${clauses.slice(-TAIL)}` : clauses;
   return link(addressWith({ query: digest }), h("code", text));
 }

@@ -25,11 +25,15 @@ export async function trouble() {
   ];
 }
 
+/** The text in place of a list without rows. @param {string[]} hidden @param {string} list @param {string} text */
+const ifEmpty = (hidden, list, text) =>
+  hidden.includes(list) ? "This list needs a command or keys that your user may not use." : text;
+
 /** @param {Trouble} trouble */
-function hot({ hot_keys }) {
+function hot({ hot_keys, hidden }) {
   return card(
     "Hot keys",
-    table(hot_keys, "No key stands out in the last seconds.", {
+    table(hot_keys, ifEmpty(hidden, "hot_keys", "No key stands out in the last seconds."), {
       Key: ({ key, db }) => keyLink(key, db),
       "#Requests": ({ per_second }) => bar(per_second / hot_keys[0].per_second, rate(per_second)),
     }),
@@ -37,10 +41,10 @@ function hot({ hot_keys }) {
 }
 
 /** @param {Trouble} trouble */
-function large({ large_keys, coverage }) {
+function large({ large_keys, coverage, hidden }) {
   return card(
     "Large keys",
-    table(large_keys, "There are no keys.", {
+    table(large_keys, ifEmpty(hidden, "large_keys", "There are no keys."), {
       Key: ({ key, db }) => keyLink(key, db),
       Type: ({ type }) => h("data", type),
       "#Memory": ({ bytes }) => bar(bytes / large_keys[0].bytes, size(bytes)),
@@ -50,11 +54,11 @@ function large({ large_keys, coverage }) {
 }
 
 /** @param {Trouble} trouble */
-function errors({ errors, error_replies }) {
+function errors({ errors, error_replies, hidden }) {
   const replies = Object.entries(error_replies).map(([code, number]) => [code, count(number)]);
   return card(
     "Errors",
-    table(errors, "No errors of a database or a feed.", {
+    table(errors, ifEmpty(hidden, "errors", "No errors of a database or a feed."), {
       ...WHEN_AND_WHERE,
       Source: (error) => error.source,
       "Latest error": (error) => error.message,
@@ -65,10 +69,10 @@ function errors({ errors, error_replies }) {
 }
 
 /** @param {Trouble} trouble */
-function deadLetters({ dead_letters }) {
+function deadLetters({ dead_letters, hidden }) {
   return card(
     "Dead letters",
-    table(dead_letters, "No refused writes of write-behind groups.", {
+    table(dead_letters, ifEmpty(hidden, "dead_letters", "No refused writes of write-behind groups."), {
       ...WHEN_AND_WHERE,
       Group: (letter) => groupLink(letter.group),
       Key: (letter) => keyLink(letter.key),
@@ -78,10 +82,10 @@ function deadLetters({ dead_letters }) {
 }
 
 /** @param {Trouble} trouble */
-function slow({ slow }) {
+function slow({ slow, hidden }) {
   return card(
     "Slow log",
-    table(slow, "No entries. `slowlog-log-slower-than` sets the threshold.", {
+    table(slow, ifEmpty(hidden, "slow", "No entries. `slowlog-log-slower-than` sets the threshold."), {
       ...WHEN_AND_WHERE,
       Command: (entry) => h("code", entry.arguments.map(printable).join(" ")),
       Client: (entry) => h("data", entry.client),
