@@ -175,7 +175,7 @@ fn the_api_and_the_console_show_a_user_only_its_keys() {
     let node = start("--requirepass root --slowlog-log-slower-than 0");
     let mut root = node.connect().logged_in("root");
     for line in
-        ["SET app:1 open", "SET secret:1 hidden", "ACL SETUSER ann on >p %R~app:* +@all", "ACL SETUSER bob on >p"]
+        ["SET app:1 open", "SET secret:1 covert", "ACL SETUSER ann on >p %R~app:* +@all", "ACL SETUSER bob on >p"]
     {
         assert_eq!(root.command(line), Reply::ok());
     }
@@ -194,7 +194,7 @@ fn the_api_and_the_console_show_a_user_only_its_keys() {
     assert!(shows("ann:p", "keys", "app:1") && shows("ann:p", "key?key=app:1", "open"));
     for view in ["overview", "groups", "keys", "changes", "cluster", "trouble", "key?key=app:1"] {
         let [ann, bob] = ["ann:p", "bob:p"].map(|login| get(&node, login, &format!("/api/console/{view}")));
-        assert!(ann.status == 200 && !ann.body.contains("secret:1") && !ann.body.contains("hidden"), "{view}: {ann:?}");
+        assert!(ann.status == 200 && !ann.body.contains("secret:1") && !ann.body.contains("covert"), "{view}: {ann:?}");
         assert_eq!(bob.status, 403, "{view}");
     }
     assert!(root.figure("stats", "acl_access_denied_key") >= 3 && root.figure("stats", "acl_access_denied_cmd") >= 7);
