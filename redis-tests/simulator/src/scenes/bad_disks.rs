@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::disks::until;
 use super::{SECOND, cast, is_leader, is_owner};
-use crate::clients::Clients;
+use crate::clients::{Clients, PADDED};
 use crate::disk::{DiskFaults, FailingRead, Remains};
 use crate::machine::Machine;
 use crate::run::{World, fail, settle};
@@ -92,8 +92,11 @@ pub(super) async fn spare_disks(world: &'static World, clients: &Clients) {
 
 /// Each slot has one copy, so the check of the ledgers notices a log that was cut.
 pub(super) async fn read_errors(world: &'static World, clients: &Clients) {
-    let [owner, ..] = cast(world);
     for (file, after) in [("appendonly.log", 0), ("snapshot.rdb", 0), ("snapshot.rdb", 1)] {
+        let [owner, ..] = cast(world);
+        if after > 0 {
+            save_large_snapshot(owner, clients).await;
+        }
         assert!(clients.post(owner.name).await);
         owner.disk.failing_read.set(Some(FailingRead { file, after, until: NEVER }));
         owner.crash(Remains::Written, Duration::ZERO);
@@ -105,6 +108,14 @@ pub(super) async fn read_errors(world: &'static World, clients: &Clients) {
         // Each failed call drops a connection from before the crash.
         while clients.call(owner.name, "PING").await.is_error("UNSURE") {}
     }
+}
+
+/// A start needs several reads for this snapshot.
+async fn save_large_snapshot(machine: &Machine, clients: &Clients) {
+    for number in 0..30 {
+        assert_eq!(clients.call(machine.name, &format!("SET padding{number} {PADDED}1")).await, Reply::ok());
+    }
+    assert_eq!(clients.call(machine.name, "SAVE").await, Reply::ok());
 }
 
 /// Takes jobs at `replica` until the owner's slots have left its bad disk. The fault lasts.
