@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { accessibilityErrors, browser, connect, frontend, nodes, open, sql, visit } from "./shop.mjs";
+import { accessibilityErrors, connect, frontend, nodes, open, runSteps, sql, visit } from "./shop.mjs";
 
 const COLUMNS = Array.from({ length: 20 }, (_, number) => `price AS price_number_${number}`).join(", ");
 const PRODUCT = `SELECT ${COLUMNS} FROM products WHERE id = $1`;
@@ -77,15 +77,4 @@ const STEPS = [
   hiddenListsSaySo,
   twoKilledNodes,
 ];
-try {
-  for (const step of STEPS) {
-    await step();
-    console.log(`${step.name} passed`);
-  }
-} catch (error) {
-  console.log((await page.locator("body").innerText()).slice(0, 4000));
-  throw error;
-} finally {
-  redis.disconnect();
-  await browser.close();
-}
+await runSteps(STEPS, page, redis);

@@ -52,3 +52,20 @@ export async function accessibilityErrors(page) {
   );
   return violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`);
 }
+
+/** Runs the steps, and `check` after each. Prints the page if one fails. Closes the browser and `redis`. */
+export async function runSteps(steps, page, redis, check) {
+  try {
+    for (const step of steps) {
+      await step();
+      await check?.();
+      console.log(`${step.name} passed`);
+    }
+  } catch (error) {
+    console.log((await page.locator("body").innerText()).slice(0, 4000));
+    throw error;
+  } finally {
+    redis.disconnect();
+    await browser.close();
+  }
+}

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { existsSync, readFileSync, truncateSync } from "node:fs";
 
-import { PHONE, VIEWS, accessibilityErrors, browser, connect, frontend, nodes, open, sql, visit } from "./shop.mjs";
+import { PHONE, VIEWS, accessibilityErrors, connect, frontend, nodes, open, runSteps, sql, visit } from "./shop.mjs";
 
 const HTML = `<img src=x onerror="document.title='run'"><script>document.title='run'</script>`;
 
@@ -241,17 +241,7 @@ const STEPS = [
   leftoverCacheAside,
   clusterWithAKilledNode,
 ];
-try {
-  for (const step of STEPS) {
-    await step();
-    assert.equal(await page.locator("body :is(script, img[onerror])").count(), 0);
-    console.log(`${step.name} passed`);
-  }
+await runSteps(STEPS, page, redis, async () => {
+  assert.equal(await page.locator("body :is(script, img[onerror])").count(), 0);
   assert.ok(requests.every((request) => request.method() === "GET" && request.url().startsWith(frontend.url)));
-} catch (error) {
-  console.log((await page.locator("body").innerText()).slice(0, 4000));
-  throw error;
-} finally {
-  redis.disconnect();
-  await browser.close();
-}
+});
