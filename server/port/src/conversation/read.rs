@@ -74,7 +74,7 @@ impl Conversation {
         }
     }
 
-    /// Returns the first request as a [`Found::Read`] if it has the messages of one, whatever its statement does.
+    /// Returns [`Found::Read`] if the first request has the messages of a read. The statement may still write.
     #[inline]
     pub(super) fn parse_request(&self, input: &[u8], knowledge: Option<&Knowledge>) -> Found {
         let mut messages = Messages { input, at: 0, is_incomplete: false };
