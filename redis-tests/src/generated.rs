@@ -5,6 +5,7 @@
 //! also have `c`, `p` and `n`, whose equalities ignore case or spaces, and the array `l`.
 
 mod query;
+pub mod tenants;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;

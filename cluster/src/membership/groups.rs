@@ -72,8 +72,8 @@ pub struct ListedQuery {
     pub sql: String,
     pub hits: u64,
     pub misses: u64,
-    /// The hits, times the average time of a load.
-    pub saved_ms: u64,
+    /// The database's time that the hits have saved, without Forebay's own work. A loss is negative.
+    pub saved_ms: i64,
     /// The reason why it is not cached. `None` if it is.
     pub reason: Option<String>,
 }

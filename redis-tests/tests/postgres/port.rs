@@ -4,19 +4,26 @@
 //! |---|---|
 //! | `results`, `conversations` | each reply is one that Postgres could have sent |
 //! | `sessions`, `transactions` | the role, the settings and the transaction of a connection |
+//! | `preparations` | the port answers the `Parse` of a known read |
+//! | `clocks`, `tenants` | reads that depend on the time, the role or a custom setting |
+//! | `own_work` | the logins, queries and changes that Forebay costs Postgres |
 //! | `commits` | a commit that has returned is visible, and time does not go back |
 //! | `logins`, `limits` | authentication, and the limits on input and memory |
 //! | `sidecar` | no statement depends on the nodes |
 //! | `local_copies` | a sidecar's hit stays on the host, and is as fresh as any other |
 
+mod clocks;
 mod commits;
 mod conversations;
 mod limits;
 mod local_copies;
 mod logins;
+mod own_work;
+mod preparations;
 mod results;
 mod sessions;
 mod sidecar;
+mod tenants;
 mod transactions;
 
 const ITEMS: &str = "CREATE TABLE items (id int PRIMARY KEY, name text NOT NULL);

@@ -95,7 +95,16 @@ impl FeedView {
     /// # Errors
     /// When the feed is down or closed, or cannot report the changes of some groups.
     pub async fn barrier(&self) -> Result<(), BarrierError> {
-        self.barriers.wait().await
+        self.barrier_at(None).await
+    }
+
+    /// As [`Self::barrier`]. If the caller knows the server that has its commits, no login has to
+    /// show where the primary's URL leads.
+    ///
+    /// # Errors
+    /// As for [`Self::barrier`].
+    pub async fn barrier_at(&self, server: Option<&forebay_origin::ServerId>) -> Result<(), BarrierError> {
+        self.barriers.wait(server).await
     }
 
     /// The [position](forebay_origin::Snapshot::position) up to which barriers have covered the

@@ -33,7 +33,7 @@ pub use runtime::verifier::Endpoints;
 pub use runtime::visibility::{Seen, Visibility};
 pub use sources::wal::slot::ListedSlot;
 pub use sources::wal::temporary::TemporarySlots;
-pub use status::{ASIDE, FeedCounts, FeedState, FeedStatus, PAUSED};
+pub use status::{ASIDE, FeedCounts, FeedState, FeedStatus, PAUSED, RefusedQuery};
 
 pub use objects::examine::{examine, try_feeds};
 pub use objects::inventory::{FeedObject, Inventory, RemovalError, list_feed_objects, remove_feed_objects};

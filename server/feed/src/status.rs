@@ -62,8 +62,8 @@ pub struct FeedStatus {
     pub broken: Vec<String>,
     /// The groups and learned queries whose tables the feed has left to a migration.
     pub aside: BTreeSet<String>,
-    /// The learned queries that the feed cannot follow, each with the reason. They are not in `excluded`.
-    pub refused_queries: Vec<(String, String)>,
+    /// The learned queries that the feed cannot follow. They are not in `excluded`.
+    pub refused_queries: Vec<RefusedQuery>,
     /// For each group, the derived rules that remove every key: the table and the sentence.
     pub wide_rules: Arc<BTreeMap<String, Vec<(TableName, String)>>>,
     /// For each learned query, its rules in words. The cluster's state has them only for declared groups.
@@ -98,6 +98,15 @@ pub struct FeedStatus {
     pub counts: FeedCounts,
 }
 
+/// A learned query that a feed cannot follow.
+#[derive(Debug, Clone)]
+pub struct RefusedQuery {
+    pub group: String,
+    pub reason: String,
+    /// The inputs with which the feed could follow it.
+    pub inputs: Option<forebay_origin::SessionInputs>,
+}
+
 impl FeedStatus {
     pub(crate) fn fail(&mut self, error: String) {
         self.last_failure = Some((Instant::now(), error.clone()));
@@ -123,6 +132,8 @@ macro_rules! counters {
 }
 
 counters! {
+    /// The microseconds of the feed's checks and barriers.
+    query_us,
     /// Reported transactions. The feeds `notify` and `kafka` count a transaction several times if
     /// they report it in several events.
     transactions,

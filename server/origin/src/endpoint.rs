@@ -54,6 +54,8 @@ pub struct Endpoint {
     /// The start of the last probe. One probe at a time runs, under this lock.
     probing: tokio::sync::Mutex<Option<Instant>>,
     probe_wanted: Notify,
+    /// The time that the database has spent on Forebay's own requests.
+    own_work: Mutex<Duration>,
 }
 
 /// Shows that this node is the feed leader, which decides on a return to a former primary.
@@ -105,7 +107,7 @@ pub enum ProbeOutcome {
 impl Endpoint {
     pub(crate) fn new(connector: Connector, shown_url: String, timeout: Duration) -> Endpoint {
         let (servers, generation, settings_changes, latest, probing, probe_wanted) = Default::default();
-        let (return_policy, feeds) = Default::default();
+        let (return_policy, feeds, own_work) = Default::default();
         Endpoint {
             connector,
             shown_url,
@@ -118,7 +120,16 @@ impl Endpoint {
             latest,
             probing,
             probe_wanted,
+            own_work,
         }
+    }
+
+    pub(crate) fn count_own_work(&self, took: Duration) {
+        *self.own_work.lock() += took;
+    }
+
+    pub(crate) fn take_own_work(&self) -> Duration {
+        std::mem::take(&mut self.own_work.lock())
     }
 
     /// A feed keeps the token while it is open.
@@ -277,10 +288,14 @@ impl Endpoint {
 
     async fn log_in(&self, began: Instant) -> Arc<Probe> {
         let (at, outcome) = match self.connector.identify(Purpose::probe(self.timeout)).await {
-            Ok(reached) => match self.admit(reached.as_ref(), began) {
-                Ok(_) => (began, reached.map_or(ProbeOutcome::Other, |reached| ProbeOutcome::Primary(reached.server))),
-                Err(error) => (Instant::now(), ProbeOutcome::Refused(error.to_string())),
-            },
+            Ok(reached) => {
+                match self.admit(reached.as_ref(), began).inspect(|_| self.count_own_work(began.elapsed())) {
+                    Ok(_) => {
+                        (began, reached.map_or(ProbeOutcome::Other, |reached| ProbeOutcome::Primary(reached.server)))
+                    }
+                    Err(error) => (Instant::now(), ProbeOutcome::Refused(error.to_string())),
+                }
+            }
             Err(failure) => (Instant::now(), failure.into()),
         };
         self.note(at, outcome)

@@ -11,10 +11,14 @@
 //! | `types` | the types that a client can name |
 //! | `digest` | the names of a query and of its keys; pure |
 //! | `session`, `profile` | the facts of a client's connection, and those that become a part of its queries |
+//! | `inputs` | the role and the custom settings that a query reads; pure |
+//! | `clock` | the comparisons with the clock, and the interval in which a result is exact; pure |
 //! | `wire_result` | the value of a key of the Postgres port; pure |
 
+pub(crate) mod clock;
 pub(crate) mod digest;
 pub(crate) mod effect;
+pub(crate) mod inputs;
 pub(crate) mod profile;
 pub(crate) mod session;
 pub(crate) mod text;
@@ -65,7 +69,8 @@ impl LearnedQuery {
     /// `None` if the text is no query.
     pub fn into_group(self) -> Option<GroupConfig> {
         let (profile, sql) = Profile::split(&self.sql);
-        let names = Vec::from_iter((1..=Query::parse(sql).ok()?.highest()).map(|number| format!("p{number}")));
+        let elements = Query::parse(sql).ok()?.highest() + profile.as_ref().map_or(0, |it| it.input_names().count());
+        let names = Vec::from_iter((1..=elements).map(|number| format!("p{number}")));
         let key = format!("{KEY_PREFIX}{}{{[{}]}}", QueryDigest::of(&self.sql), names.join(","));
         Some(GroupConfig {
             kind: GroupKind::Learned,

@@ -107,7 +107,7 @@ impl ModelSession {
         let snapshot = Some(Arc::new(snapshot));
         for (result, value) in results.keys.iter_mut().zip(reply.values) {
             let value = value.map(|text| Value::String(text.into()));
-            *result = Ok(Found { value, snapshot: snapshot.clone(), is_unfit: false });
+            *result = Ok(Found { value, snapshot: snapshot.clone(), ..Found::default() });
         }
         Ok(())
     }

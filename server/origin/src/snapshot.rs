@@ -103,6 +103,12 @@ impl Snapshot {
         Snapshot { in_progress: unseen.collect(), xmax: self.xmax.max(Xid(xid.0 + 1)), ..self }
     }
 
+    /// The text that Postgres prints for a new snapshot which sees the same transactions.
+    pub fn printed(&self) -> String {
+        let xmin = self.in_progress.iter().copied().min().unwrap_or(self.xmax);
+        Snapshot { xmin, ..self.clone() }.to_string()
+    }
+
     /// All transactions below this one had ended.
     pub fn xmin(&self) -> Xid {
         self.xmin

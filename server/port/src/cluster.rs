@@ -4,17 +4,18 @@
 //! | Request | Reply |
 //! |---|---|
 //! | `READ key [holder]` | a [`WireResult`](forebay_origin::WireResult), after a load if necessary; or a bypass. A result that a holder may not keep comes in an array |
-//! | `OFFER key definition refusal` | `OK` if the query is cached; or a bypass. It counts towards the query's admission |
-//! | `SYNC [holder]` | the position up to which all commits have taken effect, after a barrier, and the holder's lease in milliseconds |
-//! | `COMMIT` | that position; or 0 if the feed is behind, and the nodes bypass their entries |
-//! | `FACTS version mode` | the [`ClusterFacts`](facts::ClusterFacts) as JSON |
+//! | `OFFER key definition refusal cost` | `OK` if the query is cached; or a bypass. It counts towards the query's admission. `cost` is the microseconds of a relayed run |
+//! | `SYNC server [holder]` | the position up to which all commits have taken effect, after a barrier, and the holder's lease in milliseconds |
+//! | `COMMIT server` | that position; or 0 if the feed is behind, and the nodes bypass their entries |
+//! | `FACTS version mode status` | the [`ClusterFacts`](facts::ClusterFacts) as JSON. `status` is a [`PortStatus`](crate::PortStatus) as JSON |
 //! | `ASIDE json` | 1 if the feed has stepped aside for an [`AsideRequest`](forebay_origin::AsideRequest), 0 if it need not |
 //! | `HOLD` | the name of a new holder of [local copies](crate::local) |
 //! | `CHANGES holder confirmed hits` | the holder's invalidations after the first `confirmed` ones. `hits` is JSON |
 //! | `RELEASE holder` | `OK` |
 //!
 //! A *bypass* is that of `FOREBAY.QUERY`: four strings, of which the third is a pause in
-//! milliseconds. A request for a holder that has ended gets the error `NOHOLDER`, and one at another node than
+//! milliseconds. The second one may have the [`SessionInputs`] that the query lacks, as JSON. `server` is
+//! empty unless the port knows the server of its connections. A request for a holder that has ended gets the error `NOHOLDER`, and one at another node than
 //! the holder's gets `ELSEWHERE`.
 //!
 //! | module | content |
@@ -29,6 +30,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use forebay_origin::SessionInputs;
 use forebay_resp::ReplyHead;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -81,7 +83,7 @@ pub(crate) enum Answer<'r> {
     Value(&'r [u8]),
     Number(u64),
     Strings(BulkStrings<'r>),
-    Bypass(Duration),
+    Bypass(Duration, Option<SessionInputs>),
     /// The request's holder has ended, or its node was not found.
     NoHolder,
     Error(&'r [u8]),
@@ -130,7 +132,8 @@ impl<'r> Answer<'r> {
             b'-' if head.text.starts_with(b"NOHOLDER") || head.text.starts_with(ELSEWHERE) => Answer::NoHolder,
             b'-' => Answer::Error(head.text),
             _ if BulkStrings(reply).next() == Some(b"bypass") => {
-                Answer::Bypass(Duration::from_millis(number_in(BulkStrings(reply).nth(2)?)?))
+                let inputs = serde_json::from_slice(BulkStrings(reply).nth(1)?).ok().filter(SessionInputs::is_valid);
+                Answer::Bypass(Duration::from_millis(number_in(BulkStrings(reply).nth(2)?)?), inputs)
             }
             _ => Answer::Strings(BulkStrings(reply)),
         })

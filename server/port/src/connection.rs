@@ -7,8 +7,12 @@
 //! |---|---|
 //! | `side` | one socket with its buffers |
 //! | `lookup` | the path of a read through the cache |
+//! | `key` | the query and the key of a read |
+//! | `offer` | offers the reads that are not cached to the cluster |
 
+mod key;
 mod lookup;
+mod offer;
 pub(crate) mod side;
 
 use std::future::poll_fn;
@@ -24,7 +28,11 @@ use crate::cancel::Registration;
 use crate::conversation::{Conversation, Findings, Stop};
 use crate::message::{self, InvalidLength};
 use crate::session::IN_TRANSACTION;
+use crate::texts::Variant;
 use side::Side;
+
+/// The first connections of a port each measure a round trip to Postgres.
+const ROUND_TRIP_SAMPLES: usize = 16;
 
 pub(crate) struct Connection {
     shared: Arc<Shared>,
@@ -34,6 +42,12 @@ pub(crate) struct Connection {
     cancel: Registration,
     /// The time of Postgres' last reply.
     replied_at: Instant,
+    /// A time before the start of the present transaction.
+    idle_at: Instant,
+    /// The query of a read that Postgres runs, and the time at which it was sent.
+    timed: Option<(Arc<Variant>, Instant)>,
+    /// True if the last probe ran within a transaction, where it says nothing about the session outside.
+    needs_idle_probe: bool,
     /// The time of the last probe that has failed.
     failed_probe_at: Option<Instant>,
     /// Buffers for a read's parameters, and for the cluster's reply.
@@ -48,7 +62,7 @@ impl Connection {
         conversation: Conversation,
         cancel: Registration,
     ) -> Self {
-        let (failed_probe_at, parameters, reply) = Default::default();
+        let (timed, needs_idle_probe, failed_probe_at, parameters, reply) = Default::default();
         Connection {
             shared,
             client,
@@ -56,6 +70,9 @@ impl Connection {
             conversation,
             cancel,
             replied_at: Instant::now(),
+            idle_at: Instant::now(),
+            timed,
+            needs_idle_probe,
             failed_probe_at,
             parameters,
             reply,
@@ -75,6 +92,9 @@ impl Connection {
     }
 
     async fn relay(&mut self, closing: &CancellationToken) -> Result<(), InvalidLength> {
+        if self.conversation.is_cached() {
+            Box::pin(self.find_server()).await?;
+        }
         let mut closing = pin!(closing.cancelled());
         loop {
             self.take_replies().await?;
@@ -85,6 +105,23 @@ impl Connection {
         }
     }
 
+    /// Asks Postgres which server it is, while the client reads the end of its login.
+    async fn find_server(&mut self) -> Result<(), InvalidLength> {
+        self.client.is_broken |= self.client.flush().await.is_err();
+        self.conversation.ask_for_server(&mut self.server.output);
+        self.await_probe().await?;
+        if self.conversation.server.is_none() && !self.server.has_ended {
+            self.shared.freshness.note_unknown_server();
+        }
+        if self.shared.round_trip.samples() < ROUND_TRIP_SAMPLES && !self.server.has_ended {
+            let began = Instant::now();
+            self.conversation.sync(&mut self.server.output);
+            self.await_probe().await?;
+            self.shared.round_trip.note(began.elapsed());
+        }
+        Ok(())
+    }
+
     #[inline]
     async fn take_replies(&mut self) -> Result<(), InvalidLength> {
         if self.server.input.is_empty() {
@@ -93,12 +130,15 @@ impl Connection {
         let Findings { has_sign, has_commit, has_migration } =
             self.conversation.take_replies(&mut self.server.input, &mut self.client.output)?;
         self.replied_at = Instant::now();
+        if let Some((variant, sent_at)) = self.timed.take_if(|_| self.conversation.is_quiet()) {
+            variant.cost.note(self.replied_at - sent_at);
+        }
         if has_sign || has_commit {
             let is_last = self.conversation.is_quiet() && !has_commit && !self.conversation.session.has_written();
             self.shared.note_sign(is_last);
         }
         if has_commit {
-            Box::pin(self.shared.await_commit(has_migration)).await;
+            Box::pin(self.shared.await_commit(self.conversation.server.as_deref(), has_migration)).await;
         }
         if self.conversation.is_between_transactions() {
             self.conversation.migration.end_transaction();
@@ -114,14 +154,25 @@ impl Connection {
         if self.conversation.is_cached() && self.shared.facts.note_use() {
             Box::pin(self.shared.facts.refresh(false)).await;
         }
+        if self.conversation.is_between_transactions() {
+            self.idle_at = Instant::now();
+            if std::mem::take(&mut self.needs_idle_probe) {
+                Box::pin(self.probe_if_unknown()).await?;
+            }
+        }
         loop {
             let (may_answer, input) = (!self.client.is_full() && !self.server.has_ended, &mut self.client.input);
-            match self.conversation.take_requests(input, &mut self.server.output, may_answer)? {
+            match self.conversation.take_requests(
+                input,
+                [&mut self.client.output, &mut self.server.output],
+                may_answer,
+            )? {
                 Some(Stop::Read(read)) => self.answer(read).await?,
                 Some(Stop::Boundary(boundary)) => {
                     self.conversation.answer_boundary(boundary, input, &mut self.client.output)
                 }
-                Some(Stop::DeferredBegin) => Box::pin(self.begin_at_postgres()).await?,
+                Some(Stop::Preparation(preparation)) => Box::pin(self.prepare(preparation)).await?,
+                Some(Stop::Deferred) => Box::pin(self.catch_up()).await?,
                 None => break,
             }
         }
@@ -130,6 +181,16 @@ impl Connection {
             Box::pin(self.conversation.migration.step_aside(&self.shared)).await;
         }
         Ok(())
+    }
+
+    /// Sends Postgres the requests that the port has answered for it.
+    async fn catch_up(&mut self) -> Result<(), InvalidLength> {
+        let statements = self.conversation.send_unprepared(&mut self.server.output);
+        self.await_probe().await?;
+        for statement in statements {
+            statement.check();
+        }
+        self.begin_at_postgres().await
     }
 
     /// Begins the deferred transaction, if there is one. A failure ends the connection, because the client's next

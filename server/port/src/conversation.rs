@@ -14,18 +14,20 @@
 //! | `names` | the prepared statements and the portals |
 //! | `read` | the messages of a read that the port may answer, and its reply |
 //! | `deferred` | a transaction that Postgres has not begun yet |
+//! | `unprepared` | the statements that Postgres has not prepared yet |
 
 mod deferred;
 mod names;
 pub(crate) mod read;
 mod replies;
 mod requests;
+pub(crate) mod unprepared;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use forebay_origin::SessionFacts;
+use forebay_origin::SERVER_QUERY;
 
 use crate::Shared;
 use crate::message::{self, Fields};
@@ -36,6 +38,7 @@ use crate::texts::Variant;
 use names::Names;
 pub(crate) use replies::Findings;
 pub(crate) use requests::Stop;
+use unprepared::Unprepared;
 
 /// The most requests whose replies are outstanding. At this number, the port stops reading from the
 /// client. Postgres has flushed some replies long before.
@@ -52,6 +55,10 @@ pub(crate) struct Conversation {
     shared: Arc<Shared>,
     /// False for a connection to another database, which is only relayed.
     is_cached: bool,
+    /// The server, unless a pooler may lead each transaction to another one.
+    pub(crate) server: Option<String>,
+    /// The process id of the login. A pooler makes one up.
+    pub(crate) announced_pid: Option<i32>,
     pub(crate) session: Session,
     pub(crate) migration: Migration,
     strings: Strings,
@@ -62,6 +69,8 @@ pub(crate) struct Conversation {
     reply_left: usize,
     /// True if the client does not get the present reply.
     is_reply_muted: bool,
+    /// True if it gets the error of an outdated statement instead.
+    is_reply_replaced: bool,
     /// True if a request of the extended protocol has had no `Sync` yet.
     is_unsynced: bool,
     /// True if the requests since the last `Sync` have bound or run a statement.
@@ -77,6 +86,9 @@ pub(crate) struct Conversation {
     declined: Option<read::Declined>,
     /// The text of a `BEGIN` that the port has answered, and that Postgres has not got.
     deferred: Option<Box<str>>,
+    unprepared: Vec<Unprepared>,
+    /// True if the port has answered all requests since the last `Sync`, and there is one.
+    owes_sync: bool,
 }
 
 /// A request that Postgres has not finished answering.
@@ -116,6 +128,8 @@ enum Sender {
     /// The port needs it for itself. The client gets only an error that ends its session or its
     /// batch.
     Probe,
+    /// The port makes the client's batch fail, because it uses an [outdated](unprepared) statement.
+    Refusal,
 }
 
 /// The parameters of the session that decide where a string ends, and what its bytes mean.
@@ -144,6 +158,8 @@ impl Conversation {
         Conversation {
             shared,
             is_cached,
+            server: None,
+            announced_pid: None,
             session,
             migration: Migration::new(role, is_cached),
             strings,
@@ -152,6 +168,7 @@ impl Conversation {
             request_left: 0,
             reply_left: 0,
             is_reply_muted: false,
+            is_reply_replaced: false,
             is_unsynced: false,
             has_run: false,
             is_skipping: false,
@@ -160,6 +177,8 @@ impl Conversation {
             has_migrated: false,
             declined: None,
             deferred: None,
+            unprepared: Vec::new(),
+            owes_sync: false,
         }
     }
 
@@ -191,7 +210,13 @@ impl Conversation {
 
     /// Asks Postgres for the facts of the session. The conversation must be quiet.
     pub(crate) fn probe(&mut self, to_server: &mut BytesMut) {
-        self.run_own(SessionFacts::query(), to_server);
+        self.run_own(&self.shared.sessions.probe_query(), to_server);
+    }
+
+    /// Asks for [`Self::server`]. Call it before the client's first request.
+    pub(crate) fn ask_for_server(&mut self, to_server: &mut BytesMut) {
+        message::put(to_server, b'Q', &[SERVER_QUERY.as_bytes(), b"\0"]);
+        self.expected.push_back(Expected { sender: Sender::Probe, ..Expected::of(Request::Query) });
     }
 
     /// Runs a statement whose replies the client does not get.
@@ -215,7 +240,7 @@ impl Conversation {
     }
 
     /// Sends a `Sync` whose reply the client does not get.
-    fn sync(&mut self, to_server: &mut BytesMut) {
+    pub(crate) fn sync(&mut self, to_server: &mut BytesMut) {
         message::put(to_server, b'S', &[]);
         self.expected.push_back(Expected { sender: Sender::Probe, ..Expected::of(Request::Sync) });
         (self.is_unsynced, self.has_run) = (false, false);

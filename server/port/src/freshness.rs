@@ -15,6 +15,8 @@
 //! 5. A barrier lasts for [`BARRIER_LIFETIME`] from its start. A commit that cannot reach a node
 //!    waits for longer than that, so no port misses it, even at a node that was paused or cut off.
 //! 6. Each barrier also brings the [local copies](crate::local) up to date, or else they are dropped.
+//! 7. A barrier names the server whose commits it must cover, so that the nodes need no login to find it. A
+//!    connection gets hits only if it leads to that server. Behind a pooler, the port cannot know that.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -58,6 +60,10 @@ pub(crate) struct Freshness {
     began: Moment,
     /// True if a cached read has come since the last barrier that nobody waited for.
     has_readers: AtomicBool,
+    /// The server that the nodes' facts describe.
+    server: Mutex<String>,
+    /// True once a connection had no known server.
+    has_unknown_server: AtomicBool,
     /// The barrier under way.
     running: Mutex<Option<Running>>,
     passed: Notify,
@@ -76,10 +82,26 @@ impl Freshness {
         position <= self.position.load(SeqCst)
     }
 
+    #[inline]
+    pub(crate) fn position(&self) -> u64 {
+        self.position.load(SeqCst)
+    }
+
     /// Positions of different servers cannot be compared.
-    pub(crate) fn forget_position(&self) {
+    pub(crate) fn set_server(&self, server: &str) {
+        server.clone_into(&mut self.server.lock());
         self.position.store(0, SeqCst);
         self.signs.fetch_add(1, SeqCst);
+    }
+
+    /// From now on, the nodes must find the server for each barrier themselves.
+    pub(crate) fn note_unknown_server(&self) {
+        self.has_unknown_server.store(true, SeqCst);
+        self.signs.fetch_add(1, SeqCst);
+    }
+
+    fn known_server(&self) -> String {
+        if self.has_unknown_server.load(SeqCst) { String::new() } else { self.server.lock().clone() }
     }
 
     fn pass(&self, began: Instant, signs: u64, position: u64) {
@@ -137,8 +159,8 @@ impl Shared {
         }
     }
 
-    /// Waits until a commit is visible through all ports, for at most a second.
-    pub(crate) async fn await_commit(&self, has_migrated: bool) {
+    /// Waits until a commit is visible through all ports, for at most a second. `server` has taken it.
+    pub(crate) async fn await_commit(&self, server: Option<&str>, has_migrated: bool) {
         let (signs, began) = (self.freshness.signs.load(SeqCst), Instant::now());
         if self.facts.switches().skips_commit_waits {
             return;
@@ -147,9 +169,12 @@ impl Shared {
             self.counters.unconfirmed_commits.fetch_add(1, Relaxed);
             return;
         }
-        match self.cluster.call(&[COMMAND, b"COMMIT"], Urgency::Needed, LONGEST_COMMIT_WAIT, &mut Vec::new()).await {
+        let request = [COMMAND, b"COMMIT", server.unwrap_or_default().as_bytes()];
+        match self.cluster.call(&request, Urgency::Needed, LONGEST_COMMIT_WAIT, &mut Vec::new()).await {
             // The feed is behind, or has nothing to follow.
             Ok(Answer::Number(0)) => {}
+            // The barrier says nothing about the signs of other connections then.
+            Ok(Answer::Number(_)) if server.is_some_and(|it| it != self.freshness.known_server()) => {}
             Ok(Answer::Number(position)) => self.freshness.pass(began, signs, position),
             failed => {
                 self.counters.unconfirmed_commits.fetch_add(1, Relaxed);
@@ -193,8 +218,9 @@ impl Shared {
     async fn run_barrier(&self, reply: &mut Vec<u8>) -> bool {
         let (signs, began, holder) = (self.freshness.signs.load(SeqCst), Instant::now(), self.local.holder());
         self.counters.barriers.fetch_add(1, Relaxed);
-        let request = [COMMAND, b"SYNC", holder.as_ref().map_or(&[], |holder| &holder.name)];
-        let request = &request[..2 + usize::from(holder.is_some())];
+        let server = self.freshness.known_server();
+        let request = [COMMAND, b"SYNC", server.as_bytes(), holder.as_ref().map_or(&[], |holder| &holder.name)];
+        let request = &request[..3 + usize::from(holder.is_some())];
         match self.cluster.call(request, Urgency::Optional, BARRIER_TIMEOUT, reply).await {
             Ok(Answer::Strings(strings))
                 if let mut numbers = strings.clone().map_while(number_in)

@@ -25,11 +25,14 @@
 //! | `texts` | what all connections know about a read |
 //! | `cluster`, `freshness` | the requests to the cluster, and the barriers |
 //! | `local` | a sidecar's copies of results, and their lease |
+//! | `clock` | the times of a read that compares a column with the clock; pure |
+//! | `status` | the counters, and the reasons why Postgres answers a read |
 //! | `moment` | a time that threads share |
 
 #![forbid(unsafe_code)]
 
 mod cancel;
+mod clock;
 mod cluster;
 mod connection;
 mod conversation;
@@ -42,10 +45,10 @@ mod migration;
 mod moment;
 mod session;
 mod statement;
+mod status;
 mod texts;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use forebay_origin::Upstream;
 use tokio_rustls::TlsAcceptor;
@@ -55,6 +58,7 @@ pub use cluster::remote::{CacheUrl, Remote};
 pub use cluster::{COMMAND, Link, Pending, Urgency};
 pub use freshness::BARRIER_LIFETIME;
 pub use listener::{Port, PortListeners, thread_index};
+pub use status::{PortCounters, PortStatus};
 
 /// The settings of a port.
 pub struct PortConfig {
@@ -64,6 +68,7 @@ pub struct PortConfig {
     pub tls: Option<PortTls>,
     pub threads: usize,
     pub max_clients: usize,
+    pub is_sidecar: bool,
     /// The most bytes of local copies. 0 for none.
     pub local_memory: usize,
     pub counters: Arc<PortCounters>,
@@ -75,30 +80,6 @@ pub struct PortTls {
     pub acceptor: Box<dyn Fn() -> TlsAcceptor + Send + Sync>,
     /// True if clients on TCP may also connect without TLS.
     pub is_optional: bool,
-}
-
-/// The metrics of a port.
-#[derive(Debug, Default)]
-pub struct PortCounters {
-    /// The open connections of clients.
-    pub connections: AtomicU64,
-    /// The reads that the cache has answered, with or without a load.
-    pub hits: AtomicU64,
-    /// Those of them that a local copy has answered, and the bytes of all copies.
-    pub local_hits: AtomicU64,
-    pub local_bytes: AtomicU64,
-    /// The statements that Postgres has run for clients.
-    pub relayed: AtomicU64,
-    /// The queries of the port for the role and the settings of a connection.
-    pub probes: AtomicU64,
-    /// The barriers for reads.
-    pub barriers: AtomicU64,
-    /// The cached reads that were relayed because a barrier was late.
-    pub late_reads: AtomicU64,
-    /// The commits that have returned without an answer of the cluster.
-    pub unconfirmed_commits: AtomicU64,
-    /// 1 while the port can use the cache.
-    pub has_cache: AtomicU64,
 }
 
 /// The state that all connections of a port share.
@@ -114,12 +95,30 @@ struct Shared {
     hosts: login::Hosts,
     cancels: cancel::Cancels,
     counters: Arc<PortCounters>,
+    /// The port's status without its counters.
+    blank_status: PortStatus,
+    round_trip: texts::LeastTime,
 }
 
 impl Shared {
-    fn new(PortConfig { upstream, links, tls, local_memory, counters, .. }: PortConfig) -> Shared {
-        let (facts, freshness, sessions, texts, hosts, cancels) = Default::default();
+    fn new(PortConfig { upstream, links, tls, is_sidecar, local_memory, counters, .. }: PortConfig) -> Shared {
+        let (facts, freshness, sessions, texts, hosts, cancels, round_trip) = Default::default();
         let (cluster, local) = (cluster::Cluster::new(links), local::LocalCopies::new(local_memory));
-        Shared { upstream, tls, cluster, facts, freshness, local, sessions, texts, hosts, cancels, counters }
+        let blank_status = PortStatus::blank(is_sidecar);
+        Shared {
+            upstream,
+            tls,
+            cluster,
+            facts,
+            freshness,
+            local,
+            sessions,
+            texts,
+            hosts,
+            cancels,
+            counters,
+            blank_status,
+            round_trip,
+        }
     }
 }

@@ -115,7 +115,7 @@ async fn open(
     if is_cached && shared.facts.note_use() {
         shared.facts.refresh(false).await;
     }
-    let epoch = shared.facts.knowledge().as_ref().map(|knowledge| knowledge.epoch);
+    let epoch = shared.facts.knowledge().as_ref().map(|knowledge| shared.sessions.epoch(knowledge));
     let (host, UpstreamSocket { socket, hop, is_encrypted, address }) = dial(shared, peer.hop).await?;
     let mut login = Login {
         client,
@@ -137,7 +137,9 @@ async fn open(
         digest.update([b"\0", name, b"\0", value].concat());
     }
     let session = Session::new(digest.finalize().into(), epoch.unwrap_or_default());
-    let conversation = Conversation::new(Arc::clone(shared), session, startup.user(), is_cached, &welcome.parameters);
+    let mut conversation =
+        Conversation::new(Arc::clone(shared), session, startup.user(), is_cached, &welcome.parameters);
+    conversation.announced_pid = Fields(&welcome.key).int();
     Ok((login.server, conversation, Registration::new(Arc::clone(shared), welcome.key, host)))
 }
 

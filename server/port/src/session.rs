@@ -5,17 +5,27 @@
 //! histories have equal facts, so one probe serves them all. A statement with an unknown effect
 //! ends the history, and the next read that could hit needs a probe of its own.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
-use forebay_origin::SessionFacts;
+use forebay_origin::{MAX_INPUTS, Profile, SessionFacts, SessionInputs};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
+use crate::cluster::facts::Knowledge;
 use crate::statement::effect::Change;
 
-/// The most histories whose facts are kept. At this limit, all are forgotten.
-const MAX_HISTORIES: usize = 4096;
+/// The most bytes of all facts. At this limit, all are forgotten. Each tenant has facts of its own.
+const MAX_BYTES: usize = 16 << 20;
+
+/// The estimated bytes of one history's facts, of each of their inputs besides its texts, and of a profile.
+const BYTES_OF_FACTS: usize = 1024;
+const BYTES_OF_INPUT: usize = 64;
+const BYTES_OF_PROFILE: usize = 4096;
 
 /// The transaction status in `ReadyForQuery`, outside a transaction and in one that has not failed.
 pub(crate) const IDLE: u8 = b'I';
@@ -25,7 +35,15 @@ pub(crate) type History = [u8; 32];
 
 /// The facts of each history that was probed.
 #[derive(Default)]
-pub(crate) struct KnownSessions(DashMap<History, Arc<KnownSession>, RandomState>);
+pub(crate) struct KnownSessions {
+    by_history: DashMap<History, Arc<KnownSession>, RandomState>,
+    /// By their digests.
+    profiles: DashMap<History, Arc<Profile>, RandomState>,
+    bytes: AtomicUsize,
+    /// The custom settings that probes read, and their number.
+    inputs: Mutex<BTreeSet<String>>,
+    input_count: AtomicUsize,
+}
 
 pub(crate) struct KnownSession {
     pub(crate) facts: SessionFacts,
@@ -38,7 +56,7 @@ pub(crate) struct KnownSession {
 pub(crate) struct Session {
     /// The digest of the login. It stands for the values to which `RESET` returns.
     login: History,
-    /// The [epoch](crate::cluster::facts::Knowledge::epoch) for which the history holds.
+    /// The [epoch](KnownSessions::epoch) for which the history holds.
     epoch: u64,
     history: Option<History>,
     /// The facts of the history, once they were looked up.
@@ -199,7 +217,8 @@ impl Session {
     }
 
     #[inline]
-    pub(crate) fn fitness(&mut self, sessions: &KnownSessions, epoch: u64) -> Fitness {
+    pub(crate) fn fitness(&mut self, sessions: &KnownSessions, knowledge: &Knowledge) -> Fitness {
+        let epoch = sessions.epoch(knowledge);
         if std::mem::replace(&mut self.epoch, epoch) != epoch {
             self.set_history(None);
             if matches!(self.transaction.settings, ChangedSettings::Local(_)) {
@@ -225,15 +244,13 @@ impl Session {
     }
 
     /// Notes the result of a probe, and whether the present transaction is READ COMMITTED.
-    pub(crate) fn probed(&mut self, sessions: &KnownSessions, facts: SessionFacts, reads_committed: bool) {
+    pub(crate) fn probed(&mut self, sessions: &KnownSessions, mut facts: SessionFacts, reads_committed: bool) {
         let profile_digest = Sha256::digest(facts.profile.definition_of("")).into();
         let canonical = chain(&self.login, format!("{} {facts:?}", self.epoch).as_bytes());
+        sessions.make_room(&mut facts, profile_digest);
         let known = Arc::new(KnownSession { facts, profile_digest, canonical });
-        if sessions.0.len() >= MAX_HISTORIES {
-            sessions.0.clear();
-        }
         for history in self.history.into_iter().chain([canonical]) {
-            sessions.0.insert(history, Arc::clone(&known));
+            sessions.by_history.insert(history, Arc::clone(&known));
         }
         (self.history, self.known) = (Some(canonical), Some(known));
         if !self.is_idle() {
@@ -248,10 +265,46 @@ impl Session {
 
 impl KnownSessions {
     pub(crate) fn get(&self, history: &History) -> Option<Arc<KnownSession>> {
-        self.0.get(history).map(|known| Arc::clone(&known))
+        self.by_history.get(history).map(|known| Arc::clone(&known))
+    }
+
+    /// Rises with [`Knowledge::epoch`], and with each new input, because sessions with equal facts may
+    /// differ in that one.
+    #[inline]
+    pub(crate) fn epoch(&self, knowledge: &Knowledge) -> u64 {
+        knowledge.epoch + self.input_count.load(SeqCst) as u64
+    }
+
+    pub(crate) fn probe_query(&self) -> String {
+        SessionFacts::query(self.inputs.lock().iter())
+    }
+
+    /// Lets all later probes read these settings. False if there would be too many.
+    pub(crate) fn add_inputs(&self, more: &SessionInputs) -> bool {
+        let mut inputs = self.inputs.lock();
+        let all = BTreeSet::from_iter(inputs.iter().chain(more.settings.keys()).cloned());
+        if all.len() > MAX_INPUTS {
+            return false;
+        }
+        self.input_count.store(all.len(), SeqCst);
+        *inputs = all;
+        true
+    }
+
+    /// Counts the bytes of new facts, and lets them share their profile.
+    fn make_room(&self, facts: &mut SessionFacts, digest: History) {
+        let of_inputs = facts.inputs.iter().map(|(name, value)| BYTES_OF_INPUT + name.len() + value.len());
+        let of_profile = if self.profiles.contains_key(&digest) { 0 } else { BYTES_OF_PROFILE };
+        if self.bytes.fetch_add(BYTES_OF_FACTS + of_inputs.sum::<usize>() + of_profile, Relaxed) > MAX_BYTES {
+            self.bytes.store(0, Relaxed);
+            self.by_history.clear();
+            self.profiles.clear();
+        }
+        let shared = Arc::clone(&self.profiles.entry(digest).or_insert_with(|| Arc::clone(&facts.profile)));
+        facts.profile = shared;
     }
 }
 
-fn chain(history: &History, more: &[u8]) -> History {
+pub(crate) fn chain(history: &History, more: &[u8]) -> History {
     Sha256::new().chain_update(history).chain_update(more).finalize().into()
 }

@@ -14,6 +14,8 @@ mod lift;
 pub(crate) mod parameters;
 pub(crate) mod template;
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
@@ -55,9 +57,15 @@ pub(crate) struct Read {
     /// The state of the session at the `Parse`.
     pub(crate) parsed_in: Option<History>,
     pub(crate) parsed_at: Instant,
+    /// The position of the last barrier before that.
+    pub(crate) parsed_after: u64,
+    /// True if its hits need not become the [witness](crate::texts::Witness) of its text.
+    pub(crate) has_witness: AtomicBool,
+    /// True if Postgres has not given it the description with which the port has answered its `Parse`.
+    pub(crate) is_outdated: AtomicBool,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Description {
     /// The types of the parameters. Empty until the client has asked for them.
     pub(crate) parameters: Vec<u32>,
@@ -71,6 +79,7 @@ pub(crate) struct Reader<'r> {
     pub(crate) texts: &'r Texts,
     pub(crate) knowledge: Option<&'r Knowledge>,
     pub(crate) history: Option<History>,
+    pub(crate) position: u64,
     /// False if the client's encoding or `standard_conforming_strings` may move the end of a
     /// string.
     pub(crate) has_standard_strings: bool,
@@ -88,7 +97,15 @@ impl Statement {
         let Some(text) = str::from_utf8(sql).ok().filter(is_certain) else { return Statement::unknown() };
         let serial = reader.knowledge.map_or(0, |knowledge| knowledge.hazards_serial);
         let of_read = |lifted| {
-            let read = Some(Read { lifted, parsed_in: reader.history, parsed_at: Instant::now() });
+            let ((has_witness, is_outdated), Reader { history, position, .. }) = (Default::default(), reader);
+            let read = Some(Read {
+                lifted,
+                parsed_in: history,
+                parsed_at: Instant::now(),
+                parsed_after: position,
+                has_witness,
+                is_outdated,
+            });
             Arc::new(Statement { read, ..Statement::with(Effect::read(), serial) })
         };
         let (templates, fits) = (&reader.texts.templates, sql.len() <= MAX_TEXT);
@@ -121,6 +138,11 @@ impl Statement {
         Statement { effect, hazards_serial, read: None, boundary: None, ddl: None, description: Mutex::default() }
     }
 
+    /// The statement of a portal whose parameters give settings their values. `None` if these are unknown.
+    pub(crate) fn bound(&self, values: Option<&[u8]>) -> Option<Arc<Statement>> {
+        Some(Arc::new(Statement::with(self.effect.bound(values?), self.hazards_serial)))
+    }
+
     /// True if it may now run code that its effect does not account for.
     #[inline]
     pub(crate) fn is_hazardous(&self, knowledge: Option<&Knowledge>) -> bool {
@@ -138,6 +160,8 @@ impl Statement {
         if text(self).is_some() && text(self) == text(former) {
             let types = former.description.lock().parameters.clone();
             self.description.lock().parameters = types;
+            let has_witness = former.read.as_ref().is_some_and(|read| read.has_witness.load(Relaxed));
+            self.read.iter().for_each(|read| read.has_witness.store(has_witness, Relaxed));
         }
     }
 

@@ -15,6 +15,7 @@ pub mod agreed;
 mod demand;
 mod facts;
 pub(super) mod learner;
+pub mod ports;
 mod registry;
 pub mod report;
 
@@ -40,6 +41,8 @@ pub struct LearnedQueries {
     /// `None` unless this node is the feed leader.
     registry: Mutex<Option<registry::QueryRegistry>>,
     facts: facts::LastFacts,
+    /// The ports that have asked this node for facts. The feed leader also has those of the other nodes.
+    pub ports: Mutex<ports::KnownPorts>,
     /// True after `DEBUG LEARN-AT-FIRST-SIGHT`: the node learns without a pause, and its ports wait
     /// for that.
     pub is_eager: AtomicBool,
@@ -107,16 +110,20 @@ impl Cache {
 
     /// Drops a learned query whose reverse query has delayed the feed.
     pub(super) fn drop_slow_query(&self, group: &str) {
-        let digest = self
-            .origin
-            .as_ref()
-            .and_then(|origin| QueryDigest::of_key(origin.groups().rules_named(group)?.group.key.prefix()));
-        if let Some((digest, registry)) = digest.zip(self.queries.registry.lock().as_mut()) {
-            registry.refuse(
-                digest,
-                "finding its keys after a change takes too long: an index may help",
-                Instant::now(),
-            );
+        if let Some((digest, registry)) = self.digest_of(group).zip(self.queries.registry.lock().as_mut()) {
+            let reason = "finding its keys after a change takes too long: an index may help";
+            registry.refuse(digest, reason, Instant::now());
         }
+    }
+
+    pub(super) fn count_reverse_query(&self, group: &str, took: Duration) {
+        if let Some((digest, registry)) = self.digest_of(group).zip(self.queries.registry.lock().as_mut()) {
+            let usage = registry::Usage { reverse_us: took.as_micros() as u64, ..registry::Usage::default() };
+            registry.add_usage(digest, &usage, Instant::now());
+        }
+    }
+
+    fn digest_of(&self, group: &str) -> Option<QueryDigest> {
+        QueryDigest::of_key(self.origin.as_ref()?.groups().rules_named(group)?.group.key.prefix())
     }
 }

@@ -74,7 +74,7 @@ pub(super) const TABLE: &[Spec] = &[
     .load(Load::OnMiss)
     .on_keys(rows)
     .secrets(all_arguments)
-    .docs("generic", "7.2.0", "O(1)", "Answers FOREBAY.QUERY for one key.", "key digest [effect sql refusal]"),
+    .docs("generic", "7.2.0", "O(1)", "Answers FOREBAY.QUERY for one key.", "key digest [cost sql refusal]"),
 ];
 
 /// A request for `FOREBAY.QUERY`, as the arguments of `FOREBAY.ROWS`.
@@ -123,7 +123,7 @@ impl<'r> QueryRequest<'r> {
             return run(Args::from(&[ROWS, &self.key, self.digest]));
         };
         let [handle, sql, refusal] = [handle, sql, refusal.unwrap_or_default()].map(str::as_bytes);
-        run(Args::from(&[ROWS, &self.key, handle, EFFECT, sql, refusal]))
+        run(Args::from(&[ROWS, &self.key, handle, b"", sql, refusal]))
     }
 }
 
@@ -148,10 +148,10 @@ pub enum HolderRequest {
 /// The requests are those of `server/port/src/cluster.rs`.
 fn port(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let request = match (call.arg(1), call.args.len()) {
-        (b"READ", 3 | 4) | (b"OFFER", 5) if is_query_key(call.arg(2)) => return Ok(Flow::PortRead),
-        (b"SYNC", 2 | 3) => PortRequest::Sync,
-        (b"COMMIT", 2) => PortRequest::Commit,
-        (b"FACTS", 4) => PortRequest::Facts,
+        (b"READ", 3 | 4) | (b"OFFER", 6) if is_query_key(call.arg(2)) => return Ok(Flow::PortRead),
+        (b"SYNC", 3 | 4) => PortRequest::Sync,
+        (b"COMMIT", 3) => PortRequest::Commit,
+        (b"FACTS", 5) => PortRequest::Facts,
         (b"ASIDE", 3) => PortRequest::Aside,
         // The reads at a frontend do not pass one member.
         (b"HOLD", 2) if call.node.is_frontend() => {
@@ -175,8 +175,8 @@ fn port(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 #[inline]
 pub(crate) fn with_port_args<T>(args: Args<'_>, is_of_node: bool, run: impl FnOnce(Args<'_>) -> T) -> T {
     let (key, sender) = (args.get(2).unwrap_or_default(), if is_of_node { OF_NODE } else { OF_SIDECAR });
-    match args.get(3).zip(args.get(4)) {
-        Some((definition, refusal)) => run(Args::from(&[ROWS, key, sender, EFFECT, definition, refusal])),
+    match args.get(3).zip(args.get(4)).zip(args.get(5)) {
+        Some(((definition, refusal), cost)) => run(Args::from(&[ROWS, key, sender, cost, definition, refusal])),
         None => run(Args::from(&[ROWS, key, if holder_of_read(args).is_some() { OF_HOLDER } else { sender }])),
     }
 }
@@ -195,13 +195,14 @@ fn rows(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     }
     if !cache.answers_query(key.bytes()) {
         let word = |at| call.args.get(at).and_then(|word| str::from_utf8(word).ok());
-        let offer = word(4).map(|sql| Offer { sql, refusal: word(5).filter(|reason| !reason.is_empty()) });
+        let (cost_us, refusal) = (word(3).and_then(|it| it.parse().ok()), word(5).filter(|reason| !reason.is_empty()));
+        let offer = word(4).map(|sql| Offer { sql, refusal, cost_us });
         bypass(call.reply, &cache.bypass(key.bytes(), offer));
         return Ok(());
     }
     if cache.freshness.bypass.is_on() {
         let reason = "the change feed is behind a commit".into();
-        bypass(call.reply, &Bypass { reason, pause: Duration::from_millis(20) });
+        bypass(call.reply, &Bypass { reason, pause: Duration::from_millis(20), inputs: None });
         return Ok(());
     }
     if is_of_port && call.args.len() > 3 {
@@ -225,10 +226,14 @@ fn rows(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     Ok(())
 }
 
-fn bypass(reply: &mut Reply, Bypass { reason, pause }: &Bypass) {
+fn bypass(reply: &mut Reply, Bypass { reason, pause, inputs }: &Bypass) {
     reply.array(4);
     reply.bulk(b"bypass");
-    reply.bulk(EFFECT);
+    match inputs {
+        // Only a query of the Postgres port has inputs.
+        Some(inputs) => reply.bulk(&serde_json::to_vec(inputs).unwrap_or_default()),
+        None => reply.bulk(EFFECT),
+    }
     reply.bulk_integer(pause.as_millis() as i64);
     reply.bulk(reason.as_bytes());
 }
@@ -242,7 +247,7 @@ pub(crate) fn write_queries(reply: &mut Reply, queries: Vec<ListedQuery>) {
         facts.text("sql", sql);
         facts.number("hits", hits as i64);
         facts.number("misses", misses as i64);
-        facts.number("saved_ms", saved_ms as i64);
+        facts.number("saved_ms", saved_ms);
         facts.text("reason", reason.unwrap_or_default());
         facts.write(reply);
     }

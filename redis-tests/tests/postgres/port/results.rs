@@ -18,7 +18,7 @@ fn a_repeated_read_becomes_a_hit_and_redis_clients_get_no_queries() {
     let mut client = stage.port.connect();
     assert_eq!(stage.port.await_hit(&mut client, READ), stage.direct().exchange(&READ.into()));
     assert!(stage.node.connect().await_refusal(READ, "[]").contains("--queries"));
-    assert!(stage.node.connect().command("FOREBAY.PORT SYNC").is_error("ERR"));
+    assert!(stage.node.connect().command("FOREBAY.PORT SYNC ''").is_error("ERR"));
 }
 
 #[test]

@@ -26,6 +26,9 @@ pub(crate) const SUM: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
 /// The oid of `pg_class`, the catalog of tables and views.
 const RELATIONS: i64 = 1259;
 
+/// The oid of `pg_authid`, the catalog of roles.
+const ROLES: i64 = 1260;
+
 /// The object that every group uses. It stands for the role of the loads, and for the operators and
 /// casts of users, which a query does not name.
 const DATABASE: Object = Object(0);
@@ -338,6 +341,10 @@ impl Object {
     /// The table or view with this oid.
     pub(crate) fn relation(oid: i64) -> Object {
         Object((RELATIONS << 32) + oid)
+    }
+
+    pub(crate) fn role(oid: u32) -> Object {
+        Object((ROLES << 32) + i64::from(oid))
     }
 
     fn oid(self) -> i64 {

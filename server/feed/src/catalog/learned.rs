@@ -7,9 +7,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use forebay_origin::{Derived, DerivedGroups, Diagnostic, GroupConfig, TableName};
+use forebay_origin::{Cause, Derived, DerivedGroups, Diagnostic, GroupConfig, TableName};
 
 use super::tables::CatalogSnapshot;
+use crate::status::RefusedQuery;
 
 /// The most bytes in the rules of all learned queries. They share one fact with those of the groups.
 const MAX_BYTES_OF_RULES: usize = 384 << 10;
@@ -42,14 +43,22 @@ pub(crate) fn refused(
     catalog: &CatalogSnapshot,
     covered: &DerivedGroups,
     delayed: &BTreeSet<&str>,
-) -> Vec<(String, String)> {
+) -> Vec<RefusedQuery> {
     let mut names = BTreeSet::from_iter(delayed.iter().copied().map(Some));
     let surplus = catalog.learned.keys().filter(|it| catalog.covered.contains_key(*it) && !covered.contains_key(*it));
     let diagnostics =
         catalog.diagnostics.iter().filter(|diagnostic| is_about_query(diagnostic) && names.insert(diagnostic.group()));
     diagnostics
-        .map(|diagnostic| (diagnostic.group().unwrap_or_default().to_owned(), diagnostic.problem.clone()))
-        .chain(surplus.map(|name| (name.clone(), "there is no room for its rules".to_owned())))
+        .map(|diagnostic| RefusedQuery {
+            group: diagnostic.group().unwrap_or_default().to_owned(),
+            reason: diagnostic.problem.clone(),
+            inputs: if let Some(Cause::Inputs(inputs)) = diagnostic.cause() { Some(inputs.clone()) } else { None },
+        })
+        .chain(surplus.map(|name| RefusedQuery {
+            group: name.clone(),
+            reason: "there is no room for its rules".to_owned(),
+            inputs: None,
+        }))
         .collect()
 }
 

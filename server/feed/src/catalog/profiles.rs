@@ -31,6 +31,7 @@ const MISSING: &str = "
     WHERE r.oid IS NULL OR CASE
         WHEN kind = 'use' THEN NOT EXISTS (SELECT FROM pg_catalog.pg_namespace s
             WHERE nspname = schema::name AND NOT has_schema_privilege(r.oid, s.oid, 'USAGE'))
+        WHEN kind = 'be' THEN true
         WHEN kind = 'call' THEN has_function_privilege(r.oid, object::oid, 'EXECUTE')
         WHEN attribute IS NULL THEN has_any_column_privilege(coalesce(owner::oid, r.oid), object::oid, 'SELECT')
         ELSE has_column_privilege(coalesce(owner::oid, r.oid), object::oid, attribute::int2, 'SELECT') END IS NOT TRUE";
@@ -145,6 +146,7 @@ impl<'a> Asked<'a> {
             Need::Select { table, column, owner } => ("read", Some(*table), *column, *owner, None),
             Need::Execute(function) => ("call", Some(*function), None, None, None),
             Need::Usage(schema) => ("use", None, None, None, Some(&**schema)),
+            Need::Role(role) => ("be", Some(*role), None, None, None),
         };
         self.roles.push(role);
         self.kinds.push(kind);

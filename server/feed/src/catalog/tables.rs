@@ -374,7 +374,10 @@ async fn plan_identities(
     for group in groups {
         let needing =
             |rule: &Invalidation| found.get(&rule.table.to_string()).filter(|it| it.needs_old_rows(group, rule));
-        oids.extend(group.invalidated_by.iter().filter_map(needing).map(|table| table.oid));
+        // The log may report a partition's rows under another table.
+        let pays =
+            |it: &&Found| group.kind.is_declared() || !it.has_identity || it.has_parent || identities.pays_for(it.oid);
+        oids.extend(group.invalidated_by.iter().filter_map(needing).filter(pays).map(|table| table.oid));
     }
     let mut to_alter = Vec::new();
     for (oid, plan) in identities.plan(connection, &oids).await? {
@@ -448,6 +451,7 @@ fn uses_of(group: &GroupConfig, profile: Option<CheckedProfile>, found: &BTreeMa
     for need in profile.iter().flat_map(|profile| &profile.needs) {
         match need {
             Need::Select { table, column: None, .. } => objects.push(Object::relation((*table).into())),
+            Need::Role(oid) => objects.push(Object::role(*oid)),
             Need::Usage(schema) => drop(words.insert(schema.clone())),
             _ => {}
         }

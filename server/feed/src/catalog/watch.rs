@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use forebay_origin::internals::{SessionError, session_error};
 use forebay_origin::{Snapshot, schemas_of_loads};
-use sqlx::postgres::PgConnection;
+use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, FromRow};
 
 use super::definitions::Definitions;
@@ -116,10 +116,15 @@ const OTHERS: &str = concat!(
 pub(crate) struct CatalogWatch {
     verifier: Arc<ServerVerifier>,
     definitions: Arc<Definitions>,
-    probe_query: Arc<str>,
+    /// Names the tables for the probe.
+    probe_condition: String,
     /// The result of [`OTHERS`] for these definitions.
     others_query: Option<Arc<str>>,
     checked: Option<Checked>,
+    /// The last times of analysis: of the probe, and of the probe with further columns.
+    analysed_at: [Vec<u8>; 2],
+    /// The probes that have returned a new one.
+    analyses: u64,
     /// As they were before the last query of [`VERSIONS`].
     parents: Option<Parents>,
     /// The result of [`VERSIONS`] before its last change. A partition that one check has seen can
@@ -149,8 +154,8 @@ pub(crate) struct CatalogWatch {
 #[derive(Debug, Clone)]
 pub(crate) struct CatalogProbe {
     pub(crate) snapshot: Snapshot,
-    analysed_at: Vec<u8>,
-    /// The result of [`CatalogWatch::others_query`], if a later statement has included it.
+    analyses: u64,
+    /// The result of [`CatalogWatch::others_query`], if the probe has included it.
     pub(crate) others: Option<String>,
 }
 
@@ -169,9 +174,11 @@ impl CatalogWatch {
         let mut watch = CatalogWatch {
             verifier: Arc::clone(&context.verifier),
             definitions: Arc::default(),
-            probe_query: Arc::default(),
+            probe_condition: String::new(),
             others_query: None,
             checked: None,
+            analysed_at: Default::default(),
+            analyses: 0,
             parents: None,
             former_versions: String::new(),
             doubts_partitions: false,
@@ -192,14 +199,27 @@ impl CatalogWatch {
         &self.definitions
     }
 
-    pub(crate) async fn probe(&self, control: &mut PgConnection) -> Result<CatalogProbe, SessionError> {
-        let query = sqlx::query(AssertSqlSafe(Arc::clone(&self.probe_query)));
-        let row = query.fetch_one(control).await.map_err(session_error)?;
-        let (_, analysed_at, is_read_only, defaults, standbys): (&str, _, _, _, _) =
-            FromRow::from_row(&row).map_err(session_error)?;
-        let snapshot = snapshot_of(&row)?;
+    pub(crate) async fn probe(&mut self, control: &mut PgConnection) -> Result<CatalogProbe, SessionError> {
+        let row = sqlx::query(self.probe_query("")).fetch_one(control).await.map_err(session_error)?;
+        self.read_probe(&row, false)
+    }
+
+    /// The probe's statement. `more` may have further columns, which begin with a comma, and a FROM.
+    pub(crate) fn probe_query(&self, more: &str) -> AssertSqlSafe<String> {
+        let own = "pg_catalog.pg_current_snapshot()::text, pg_catalog.timestamptz_send('now')";
+        AssertSqlSafe(format!("SELECT {own}, {SIGNS}{more} {}", self.probe_condition))
+    }
+
+    /// Postgres analyses the probe with further columns on its own. If its time is the same as at
+    /// its last run, nothing was altered since any later check either.
+    pub(crate) fn read_probe(&mut self, row: &PgRow, has_more: bool) -> Result<CatalogProbe, SessionError> {
+        let (_, analysed_at, is_read_only, defaults, standbys): (&str, Vec<u8>, _, _, _) =
+            FromRow::from_row(row).map_err(session_error)?;
+        let (snapshot, former) = (snapshot_of(row)?, &mut self.analysed_at[usize::from(has_more)]);
+        self.analyses += u64::from(*former != analysed_at);
+        *former = analysed_at;
         self.verifier.note_signs(SwitchoverSigns { is_read_only, defaults, standbys }, snapshot.xmax());
-        Ok(CatalogProbe { snapshot, analysed_at, others: None })
+        Ok(CatalogProbe { snapshot, analyses: self.analyses, others: None })
     }
 
     /// True if the feed must look up its tables now. The snapshot `now` was taken before this call.
@@ -224,7 +244,7 @@ impl CatalogWatch {
             (None, Some(before)) if !has_commits => before.others.clone(),
             _ => self.others(control).await?,
         };
-        let is_same = |before: &&Checked| (&before.probe.analysed_at, &before.others) == (&probe.analysed_at, &others);
+        let is_same = |before: &&Checked| (before.probe.analyses, &before.others) == (probe.analyses, &others);
         let versions = match before.as_ref().filter(is_same) {
             Some(before) if !(has_commits && self.has_diagnostics) => before.versions.clone(),
             _ => self.versions(control, before.as_ref()).await?,
@@ -279,10 +299,7 @@ impl CatalogWatch {
         self.has_new_objects = !catalog.definitions.is_within(&self.definitions);
         (self.definitions, self.others_query, self.doubts_partitions) = (Arc::clone(&catalog.definitions), None, false);
         let tables: String = self.definitions.relations().map(|oid| format!(", '{oid}'")).collect();
-        self.probe_query = Arc::from(format!(
-            "SELECT pg_catalog.pg_current_snapshot()::text, pg_catalog.timestamptz_send('now'), {SIGNS} \
-             WHERE true OR ARRAY[NULL::regclass{tables}] IS NULL"
-        ));
+        self.probe_condition = format!("WHERE true OR ARRAY[NULL::regclass{tables}] IS NULL");
         self.has_diagnostics = catalog.covered.len() < catalog.uses.len();
         self.is_unfinished = catalog.is_unfinished || catalog.retry_after.is_some();
         if catalog.scope == Scope::ChangedGroups && !self.is_unfinished {

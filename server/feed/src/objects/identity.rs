@@ -5,6 +5,9 @@
 //!
 //! A table is altered only where that is known to be harmless, also in a copy of the database that no
 //! node reaches. Each catalog snapshot checks that again, and restores the table otherwise.
+//!
+//! Old rows only help with updates and deletes, and most tables of an application get none. So a
+//! table that only learned queries want waits until the log has shown some.
 
 mod members;
 pub(crate) mod record;
@@ -14,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use forebay_origin::ReplicaIdentity;
 use forebay_origin::internals::{SessionError, literal, session_error};
+use parking_lot::Mutex;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row};
 
@@ -31,6 +35,10 @@ const LOCK_TRIES: u32 = 25;
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
+/// The transactions that update or delete a table's rows before it is altered for learned queries. Each
+/// may have removed all their results.
+const LEAST_UPDATES: u32 = 2;
+
 /// The identities that one feed may change.
 #[derive(Debug)]
 pub(crate) struct Identities {
@@ -43,6 +51,8 @@ pub(crate) struct Identities {
     failures: BTreeMap<i64, String>,
     /// The members that keep `FULL` only for another publication, and that the log has named.
     kept: BTreeSet<i64>,
+    /// The tables that wait for updates, each with their number so far.
+    waiting: Mutex<BTreeMap<i64, u32>>,
 }
 
 /// The decision about a table that needs `FULL`.
@@ -67,11 +77,30 @@ impl Identities {
             pause: FIRST_PAUSE,
             failures: BTreeMap::new(),
             kept: BTreeSet::new(),
+            waiting: Mutex::default(),
         }
     }
 
     pub(crate) fn for_check(self) -> Identities {
         Identities { is_check: true, ..self }
+    }
+
+    /// True if `FULL` pays for a table that only learned queries want. Otherwise it waits for that.
+    pub(crate) fn pays_for(&self, table: i64) -> bool {
+        *self.waiting.lock().entry(table).or_default() >= LEAST_UPDATES
+    }
+
+    /// Notes a transaction that has updated or deleted rows of these tables. True if one of them has
+    /// waited for that.
+    pub(crate) fn note_updates(&self, tables: impl Iterator<Item = u32>) -> bool {
+        let (mut waiting, mut is_due) = (self.waiting.lock(), false);
+        for table in tables {
+            if let Some(updates) = waiting.get_mut(&table.into()).filter(|updates| **updates < LEAST_UPDATES) {
+                *updates += 1;
+                is_due |= *updates == LEAST_UPDATES;
+            }
+        }
+        is_due
     }
 
     /// The plan for each of the tables with these oids.

@@ -78,10 +78,11 @@ impl Barriers {
         (Barriers { requested, passed, verifier, health }, requests)
     }
 
-    /// Waits until a new barrier is passed on the server that the primary's URL leads to.
-    pub(crate) async fn wait(&self) -> Result<(), BarrierError> {
+    /// Waits until a new barrier is passed on the server that the primary's URL leads to, or on
+    /// the `wanted` one.
+    pub(crate) async fn wait(&self, wanted: Option<&ServerId>) -> Result<(), BarrierError> {
         loop {
-            match self.verifier.confirm(self.request()).await.map_err(BarrierError::Down)? {
+            match self.verifier.confirm(wanted, self.request()).await.map_err(BarrierError::Down)? {
                 Some(outcome) => return outcome,
                 None => tokio::time::sleep(CHECK_INTERVAL).await,
             }
@@ -155,7 +156,7 @@ mod tests {
     async fn a_barrier_answers_only_the_requests_before_its_start() {
         let (barriers, mut requests) =
             Barriers::new(&Arc::default(), &Arc::new(ServerVerifier::new(None, &Arc::default())));
-        let [mut first, mut second, mut late] = [(); 3].map(|()| barriers.wait().boxed());
+        let [mut first, mut second, mut late] = [(); 3].map(|()| barriers.wait(None).boxed());
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
         let begun = requests.next().await;
         assert!(poll!(&mut late).is_pending());

@@ -27,7 +27,7 @@ use crate::handle::ChangeFeed;
 use crate::objects::identity::Identities;
 use crate::objects::ownership::Ownership;
 use crate::objects::restores::Restores;
-use crate::status::{FeedState, Health, PAUSED, count};
+use crate::status::{FeedState, Health, PAUSED, add, count};
 
 /// How long a statement on a table may wait for a lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,7 +72,7 @@ pub(crate) struct FeedContext {
     pub(crate) ownership: Ownership,
     pub(crate) verifier: Arc<ServerVerifier>,
     deriver: Deriver,
-    identities: Identities,
+    pub(crate) identities: Identities,
     last_catalog: CachedCatalog,
     derived: watch::Sender<Arc<DerivedGroups>>,
     /// The rules of the learned queries that the last catalog snapshot covers.
@@ -544,8 +544,9 @@ impl FeedContext {
         &self,
         asking: impl Future<Output = Result<T, SessionError>>,
     ) -> impl Future<Output = Result<T, SessionError>> {
-        let limit = self.config.timeout;
+        let (limit, began, health) = (self.config.timeout, Instant::now(), Arc::clone(&self.health));
         let late = move |_| Err(SessionError::Unreachable(format!("the origin did not answer within {limit:?}")));
-        tokio::time::timeout(limit, Box::pin(asking)).map(move |result| result.unwrap_or_else(late))
+        let timed = move |_: &T| add(&health.counters.query_us, began.elapsed().as_micros() as u64);
+        tokio::time::timeout(limit, Box::pin(asking)).map(move |result| result.unwrap_or_else(late).inspect(timed))
     }
 }

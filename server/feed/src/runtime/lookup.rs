@@ -77,7 +77,7 @@ struct LastQuery {
 struct Question {
     lookup: Arc<Lookup>,
     rows: Vec<Bytes>,
-    answer: oneshot::Sender<AffectedKeys>,
+    answer: oneshot::Sender<(AffectedKeys, Duration)>,
 }
 
 /// For each changed row, its rows of the result.
@@ -101,20 +101,20 @@ impl Lookups {
 
     /// Finds the keys or parts of the rows of an [`AffectedKeys::Rows`]. New snapshots must already see
     /// their transaction, and all transactions that the feed has reported before it. `queries` counts
-    /// the statements.
+    /// the statements. Also returns this call's share of their time.
     pub fn find<'a>(
         &'a self,
         lookup: &'a Arc<Lookup>,
         rows: &'a [Bytes],
         queries: &'a AtomicU64,
-    ) -> BoxFuture<'a, AffectedKeys> {
+    ) -> BoxFuture<'a, (AffectedKeys, Duration)> {
         async move {
             let (lane, (answer, mut answered)) = (self.lane(lookup), oneshot::channel());
             lane.waiting.lock().push_back(Question { lookup: Arc::clone(lookup), rows: rows.to_vec(), answer });
             loop {
                 tokio::select! {
                     biased;
-                    keys = &mut answered => return keys.unwrap_or(AffectedKeys::All),
+                    keys = &mut answered => return keys.unwrap_or((AffectedKeys::All, Duration::ZERO)),
                     mut last = lane.last.lock() => Box::pin(self.serve(&lane, &mut last, queries)).await,
                 }
             }
@@ -162,12 +162,13 @@ impl Lookups {
         *last = Some(LastQuery { began, was_too_slow: matches!(asked, Err(SessionError::TooSlow)) });
         let is_hindrance = |error: &SessionError| matches!(error, SessionError::Unreachable(_)) || is_passing(error);
         lane.was_hindered.store(asked.as_ref().is_err_and(is_hindrance), Relaxed);
+        let share = began.elapsed() / batch.len() as u32;
         for Question { lookup, rows, answer } in batch {
             match &asked {
                 Ok(()) => {
                     let found = rows.iter().filter_map(|row| matches.get(row)).flatten();
                     // The caller may be gone.
-                    let _sent = answer.send(affected(&lookup, found).unwrap_or(AffectedKeys::All));
+                    let _sent = answer.send((affected(&lookup, found).unwrap_or(AffectedKeys::All), share));
                 }
                 Err(error) if self.logged.lock().is_new(&lookup.naming.group, error) => tracing::warn!(
                     group = lookup.naming.group,

@@ -10,6 +10,9 @@
 //! 3. Each barrier needs its own probe after a *sign* of a switchover: the server becomes read-only,
 //!    or loses a standby. The feed reads the signs with a query that it runs anyway.
 //!
+//! A Postgres port knows the server of its connections. If the feed follows that one, the port's
+//! barrier needs no probe.
+//!
 //! If logins fail although there is no sign, a commit counts as proof, because the application
 //! evidently still uses the server.
 
@@ -212,15 +215,21 @@ impl ServerVerifier {
     }
 
     /// Runs `barrier`, which returns the server that it has covered. The result is `None` if the
-    /// feed is about to follow another server, where it needs a new barrier.
+    /// feed is about to follow another server, where it needs a new barrier. `wanted` is the server
+    /// that has the caller's commits, if the caller knows it.
     ///
     /// # Errors
     /// The reason why the barrier may have missed commits.
     pub(crate) async fn confirm<T>(
         &self,
+        wanted: Option<&ServerId>,
         barrier: impl Future<Output = (Option<ServerId>, T)>,
     ) -> Result<Option<T>, String> {
         let Some(endpoints) = &self.endpoints else { return Ok(Some(barrier.await.1)) };
+        if let Some(wanted) = wanted.filter(|wanted| self.is_agreed_on(endpoints, wanted)) {
+            let (server, outcome) = barrier.await;
+            return Ok(server.is_none_or(|server| server == *wanted).then_some(outcome));
+        }
         let requested = Instant::now();
         let last = self.evidence.lock().barrier_at.replace(requested);
         let is_infrequent = last.is_none_or(|last| requested - last >= SHORT_INTERVAL);
@@ -238,6 +247,12 @@ impl ServerVerifier {
             Verdict::Moved => Ok(None),
             Verdict::InDoubt(reason) => Err(reason),
         }
+    }
+
+    /// True if the feed follows this server, and the last logins have reached it.
+    fn is_agreed_on(&self, endpoints: &Endpoints, server: &ServerId) -> bool {
+        let reached = endpoints.of_loads.iter().chain([&endpoints.of_feeds]).map(|endpoint| endpoint.server());
+        !self.evidence.lock().is_in_doubt && reached.chain([self.server()]).all(|known| known.as_ref() == Some(server))
     }
 
     fn judge(&self, server: Option<&ServerId>, of_feeds: &Probe, of_loads: Option<&Probe>) -> Verdict {

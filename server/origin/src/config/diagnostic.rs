@@ -51,6 +51,8 @@ pub enum Cause {
     BlindSpot,
     /// The database has refused a statement of the group with this error code.
     Refused(String),
+    /// The profile of a query lacks these inputs.
+    Inputs(crate::SessionInputs),
 }
 
 impl GroupSubject {

@@ -7,31 +7,44 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::inputs::SessionInputs;
 use crate::sql::quoting::literal;
 
 /// The role, the settings and the result formats with which a client runs a query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Profile {
-    /// The client's `current_user`. Loads run as Forebay's login, so the feed checks this role's
-    /// privileges.
+    /// The client's `current_user`. The feed checks this role's privileges, because loads run as
+    /// Forebay's login unless there are `inputs`.
     pub role: String,
     /// The settings that change results. In `search_path`, the role's name has replaced `$user`.
     pub settings: BTreeMap<String, String>,
     /// The format code of each column, or one for all. Empty for text.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub formats: Vec<i16>,
+    /// The indexes of the parameters that stand for the [clock](super::clock). They are NULL in keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clocks: Vec<usize>,
+    /// Set if the result depends on the role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<SessionInputs>,
 }
 
 impl Profile {
-    /// False if it has a setting that no port sends. A client must not choose `role` for a load.
+    /// False if it has a setting that no port sends. Loads apply the settings.
     pub fn is_valid(&self) -> bool {
         let is_text = |text: &String| !text.contains('\0');
         is_text(&self.role)
             && self.settings.iter().all(|(name, value)| super::session::names().any(|it| it == name) && is_text(value))
             && self.formats.iter().all(|format| matches!(format, 0 | 1))
+            && self.inputs.as_ref().is_none_or(SessionInputs::is_valid)
     }
 
-    /// A statement that applies the settings until the end of its transaction. It returns no row.
+    /// The custom settings whose values end each key.
+    pub fn input_names(&self) -> impl Iterator<Item = &String> {
+        self.inputs.iter().flat_map(|inputs| inputs.settings.keys())
+    }
+
+    /// A statement that applies the role and the settings until the end of its transaction. It returns no row.
     pub fn statement(&self) -> String {
         // Some settings are costly to set: `timezone_abbreviations` reads a file.
         let apply = |(name, value): (&String, &String)| {
@@ -41,7 +54,9 @@ impl Profile {
                  ELSE pg_catalog.set_config({name}, {value}, true) IS NULL END"
             )
         };
-        format!("SELECT WHERE false{}", String::from_iter(self.settings.iter().map(apply)))
+        let role = "role".to_owned();
+        let settings = self.settings.iter().chain(self.inputs.as_ref().map(|_| (&role, &self.role)));
+        format!("SELECT WHERE false{}", String::from_iter(settings.map(apply)))
     }
 
     /// The format code of the column with this index.

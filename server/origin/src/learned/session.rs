@@ -1,15 +1,20 @@
 //! The query by which the Postgres port learns the facts of a client's connection.
 
-use std::sync::LazyLock;
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use super::profile::Profile;
 use crate::connect::settings::{OF_EXTENSIONS, SETTINGS};
-use crate::sql::quoting::quoted_name;
+use crate::sql::quoting::{literal, quoted_name};
 
-/// Tells a database from all others, also from its copies and standbys.
-pub(crate) const IDENTITY: &str = "pg_catalog.concat(pg_catalog.current_database(), ' ', \
-    pg_catalog.encode(pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex'))";
+/// The text of the [`ServerId`](crate::ServerId), which tells a database from all others, also from
+/// its copies and standbys.
+pub(crate) const IDENTITY: &str = "pg_catalog.concat(pg_catalog.encode(pg_catalog.timestamptz_send(\
+    pg_catalog.pg_postmaster_start_time()), 'hex'), ' ', pg_catalog.current_database())";
+
+/// Returns the server of a connection, and its process id there.
+pub static SERVER_QUERY: LazyLock<String> = LazyLock::new(|| format!("SELECT {IDENTITY}, pg_catalog.pg_backend_pid()"));
 
 pub(crate) const SCHEMAS: &str = "pg_catalog.to_json(pg_catalog.current_schemas(false))::text";
 
@@ -32,7 +37,8 @@ static QUERY: LazyLock<String> = LazyLock::new(|| {
     let levels = ["default_transaction_isolation", "transaction_isolation"].map(setting).join(", ");
     let timeouts = ["idle_in_transaction_session_timeout", "idle_session_timeout"].map(seconds).join(", ");
     let settings = Vec::from_iter(names().map(setting)).join(", ");
-    let is_special = format!("{HAS_TEMPORARY_OBJECTS} OR {STEERS_PLANNER}");
+    let is_special =
+        format!("{HAS_TEMPORARY_OBJECTS} OR {STEERS_PLANNER} OR NOT {}::pg_catalog.bool", setting("row_security"));
     format!("SELECT {IDENTITY}, current_user, session_user, {is_special}, {levels}, {timeouts}, {settings}")
 });
 
@@ -42,10 +48,12 @@ pub struct SessionFacts {
     /// The database, and the start of its server.
     pub identity: String,
     /// It has no formats.
-    pub profile: Profile,
+    pub profile: Arc<Profile>,
+    /// The custom settings that the probe has asked for. An unset one is empty.
+    pub inputs: BTreeMap<String, String>,
     pub session_user: String,
     /// True if a load could not run as this session's queries do: it has temporary objects, or has
-    /// changed one of the planner's methods.
+    /// changed one of the planner's methods or `row_security`.
     pub is_special: bool,
     /// True if the default isolation level is READ COMMITTED.
     pub reads_committed: bool,
@@ -54,14 +62,16 @@ pub struct SessionFacts {
 }
 
 impl SessionFacts {
-    pub fn query() -> &'static str {
-        &QUERY
+    /// It also reads the custom settings with these names.
+    pub fn query<'n>(inputs: impl Iterator<Item = &'n String>) -> String {
+        let pair = |name: &String| format!("{0}, COALESCE(pg_catalog.current_setting({0}, true), '')", literal(name));
+        format!("{}, pg_catalog.json_build_object({})", *QUERY, Vec::from_iter(inputs.map(pair)).join(", "))
     }
 
     /// Reads the row of [`Self::query`]. Also returns true if the present transaction is READ
     /// COMMITTED.
     pub fn read(row: &[Option<&str>]) -> Option<(SessionFacts, bool)> {
-        let [Some(identity), Some(role), Some(user), is_special, default, level, rest @ ..] = row else {
+        let [Some(identity), Some(role), Some(user), is_special, default, level, rest @ .., Some(inputs)] = row else {
             return None;
         };
         let (timeouts, values) = rest.split_at_checked(2).filter(|(_, values)| values.len() == names().count())?;
@@ -76,7 +86,8 @@ impl SessionFacts {
         let reads_committed = |level: &Option<&str>| matches!(level, Some("read committed" | "read uncommitted"));
         let facts = SessionFacts {
             identity: (*identity).to_owned(),
-            profile: Profile { role: (*role).to_owned(), settings, formats: Vec::new() },
+            profile: Arc::new(Profile { role: (*role).to_owned(), settings, ..Profile::default() }),
+            inputs: serde_json::from_str(inputs).ok()?,
             session_user: (*user).to_owned(),
             is_special: *is_special != Some("f"),
             reads_committed: reads_committed(default),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::learned::wire_result::ExactInterval;
 use crate::load::Value;
 use crate::session::SessionError;
 use crate::snapshot::Snapshot;
@@ -65,6 +66,7 @@ pub(crate) struct Found {
     pub(crate) snapshot: Option<Arc<Snapshot>>,
     /// True if the database has found that a capture is no value of its type.
     pub(crate) is_unfit: bool,
+    pub(crate) interval: Option<ExactInterval>,
 }
 
 /// Adds a row to the result for its key, whose value consists of many rows.

@@ -174,14 +174,14 @@ impl GroupLoad {
     }
 
     /// The value of a key, when all its rows are read.
-    pub(crate) fn finish(&self, plan: &Plan, Found { value, snapshot, is_unfit }: Found) -> Option<Value> {
+    pub(crate) fn finish(&self, plan: &Plan, Found { value, snapshot, is_unfit, interval }: Found) -> Option<Value> {
         if !self.load.shape.is_array() || is_unfit {
             return value;
         }
         if let (Plan::Postgres(plan), Some(_)) = (plan, &self.load.profile) {
             let rows = if let Some(Value::List(rows)) = &value { &rows[..] } else { &[] };
             let position = snapshot.map_or(u64::MAX, |snapshot| snapshot.position());
-            return Some(Value::String(WireResult::join(position, &plan.wire_columns(), rows)));
+            return Some(Value::String(WireResult::join(position, interval, &plan.wire_columns(), rows)));
         }
         Some(match (Value::json_array(value), plan) {
             (Value::String(rows), Plan::Postgres(plan)) if self.load.has_columns => {

@@ -1,6 +1,7 @@
 //! The questions about learned queries that the database answers before a query is admitted.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -17,9 +18,9 @@ use crate::session::{Connector, OriginSession, SessionError};
 use crate::targets::{AllowedTargets, Targets};
 use crate::{Diagnostic, Rules};
 
-/// The columns of [`DatabaseFacts::defaults`] and [`DatabaseFacts::reloaded_at`].
+/// The columns of [`DatabaseFacts::defaults`], [`DatabaseFacts::reloaded_at`] and [`DatabaseFacts::clock`].
 const DEFAULTS: &str = "(SELECT concat(count(*), ' ', sum(xmin::text::int8)) FROM pg_db_role_setting), \
-    (date_part('epoch', pg_conf_load_time()) * 1e6)::int8";
+    (date_part('epoch', pg_conf_load_time()) * 1e6)::int8, (date_part('epoch', now()) * 1e6)::int8";
 
 /// The facts about the database by which the Postgres port judges its connections and their
 /// statements.
@@ -31,6 +32,8 @@ pub struct DatabaseFacts {
     pub defaults: String,
     /// The time at which a session has last read the configuration files, in microseconds.
     pub reloaded_at: i64,
+    /// The server's clock during the query, in microseconds since 1970.
+    pub clock: i64,
     /// A text that changes with the hazards.
     pub version: String,
     /// A message leaves them out if its receiver has this version.
@@ -80,13 +83,13 @@ impl Origin {
             let unreadable = || SessionError::unfit("the database's catalog cannot be read", "");
             let sql = format!("SELECT {IDENTITY}, {DEFAULTS}, ({HAZARDS_VERSION})");
             let row = session.own_row(&sql).await?.try_into().map_err(|_| unreadable())?;
-            let [identity, defaults, reloaded_at, version]: [String; 4] = row;
+            let [identity, defaults, reloaded_at, clock, version]: [String; 5] = row;
             let hazards = match former.filter(|it| it.version == version && it.identity == identity) {
                 Some(former) => former.hazards.clone(),
                 None => serde_json::from_str(&session.own_row(HAZARDS).await?.concat()).map_err(|_| unreadable())?,
             };
-            let reloaded_at = reloaded_at.parse().map_err(|_| unreadable())?;
-            Ok(DatabaseFacts { identity, defaults, reloaded_at, version, hazards })
+            let (reloaded_at, clock) = reloaded_at.parse().ok().zip(clock.parse().ok()).ok_or_else(unreadable)?;
+            Ok(DatabaseFacts { identity, defaults, reloaded_at, clock, version, hazards })
         };
         async move {
             let facts = self.ask(self.targets_of_queries(), question).await?;
@@ -111,6 +114,13 @@ impl Origin {
         .boxed()
     }
 
+    /// The time of this node's probes and of its questions about learned queries, since the last call.
+    pub fn take_own_work(&self) -> Duration {
+        let endpoints =
+            [self.endpoint_of_loads(), self.endpoint_of_feeds()].into_iter().chain(self.endpoint_of_queries());
+        endpoints.map(|endpoint| endpoint.take_own_work()).sum()
+    }
+
     pub(super) fn targets_of(&self, rules: &Rules) -> &Arc<Targets> {
         if rules.group.kind.is_untrusted() { self.targets_of_queries() } else { &self.targets }
     }
@@ -133,7 +143,9 @@ impl Origin {
             let permit = targets.permit(&Arc::default(), AllowedTargets::Primary).await;
             let mut permit = permit.map_err(|reason| SessionError::Unreachable(reason.to_string()))?;
             let mut connection = permit.connection().await?;
+            let began = Instant::now();
             let answer = question(&mut connection.session).await;
+            self.endpoint_of_loads().count_own_work(began.elapsed());
             match &answer {
                 Err(error @ SessionError::Unreachable(_)) => permit.failed(error),
                 _ => permit.answered(connection),

@@ -45,6 +45,14 @@ impl PostgresPlan {
         Ok(read.into_iter().map(|(text, _)| text.into()).collect())
     }
 
+    /// The values of the custom settings, which follow the parameters in the key's array.
+    pub(super) fn input_values(&self, matched: &MatchedKey) -> Result<Values, SessionError> {
+        let arguments = self.load.key.arguments(&matched.key).map_err(|problem| SessionError::unfit(problem, ""))?;
+        let value = |it: &Argument<'_>| Some(it.text().filter(|_| !it.is_null())?.into_owned().into());
+        let values = arguments.iter().skip(self.load.parameters.len()).map(value).collect::<Option<_>>();
+        values.ok_or_else(|| SessionError::unfit("the value of a setting is no text", ""))
+    }
+
     /// The statement that loads this key alone.
     pub(super) fn statement_for(&self, matched: &MatchedKey) -> &Wrapped {
         self.of_short_lists.as_ref().filter(|_| self.has_short_lists(matched)).unwrap_or(&self.single)

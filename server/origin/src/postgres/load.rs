@@ -105,10 +105,16 @@ impl PostgresSession {
         results: &mut Results<'_>,
     ) -> Result<(), SessionError> {
         let arguments = arguments(plan, wrapped, asked)?;
+        let inputs = plan
+            .inputs
+            .as_ref()
+            .map(|statement| plan.input_values(asked[0].1).map(|it| (statement, it)))
+            .transpose()?;
         loop {
             let is_checked = self.is_checked(wrapped);
             let described = if is_checked { &[][..] } else { &wrapped.signatures };
             let mut steps: SmallVec<Step<'_>, 3> = described.iter().map(|query| Step::Describe(&query.sql)).collect();
+            steps.extend(inputs.iter().map(|(statement, values)| Step::Run(statement, values)));
             steps.push(Step::Run(&wrapped.statement, &arguments));
             self.send(&steps, results.time_limit()).await?;
             let mut reader = RowReader::new(&plan.load, described, asked.iter().map(|(index, _)| *index));

@@ -7,7 +7,7 @@
 //! | Column | In the head row | In the row of a key |
 //! |---|---|---|
 //! | 1 | NULL | the number of the key within the batch, from 1 |
-//! | 2 | the snapshot | NULL |
+//! | 2 | the snapshot. With a [`LoadClock`], a text that also has the interval | NULL |
 //! | 3 | true on a standby | NULL, unless the row only says that an enum lacks the key's label |
 //! | 4 | the time at which Postgres has analysed the statement | NULL |
 //! | the rest | NULL | the query's columns, or the row as a JSON object |
@@ -23,13 +23,17 @@ use super::prepared::{BINARY, Statement, TEXT};
 use crate::group::Shape;
 use crate::group::key_types::KeyTypes;
 use crate::group::pattern::KeyPattern;
+use crate::learned::clock::{ClockComparisons, ClockType};
 use crate::learned::profile::Profile;
+use crate::learned::tokens::tokens;
 use crate::session::SessionError;
 use crate::sql::placeholder::Query;
 use crate::sql::quoting::quoted_name;
 
 /// The columns before those of the query.
 pub(super) const HEAD_COLUMNS: usize = 4;
+
+const SNAPSHOT: &str = "pg_catalog.pg_current_snapshot()";
 
 /// The statements for a group's queries. They are right as long as Postgres describes the queries
 /// as in their signatures.
@@ -49,6 +53,8 @@ pub struct PostgresPlan {
     pub(super) least_joined: OnceCell<usize>,
     /// Wraps `load_many`.
     pub(super) many: Option<Wrapped>,
+    /// Applies the custom settings at the end of a key, before its load.
+    pub(super) inputs: Option<Statement>,
 }
 
 /// The database's view of a group's `load`.
@@ -61,6 +67,16 @@ pub(super) struct Load {
     pub(super) columns: Vec<Column>,
     /// True if a value has the rows as Postgres sends them.
     pub(super) is_verbatim: bool,
+    pub(super) clock: Option<LoadClock>,
+}
+
+/// The parameters for which a load uses Postgres' [clock](crate::learned::clock).
+#[derive(Debug)]
+pub(super) struct LoadClock {
+    indexes: Vec<usize>,
+    pub(super) of: ClockType,
+    /// The head row's second column.
+    head: Query,
 }
 
 /// A statement whose placeholders are the plan's parameters, numbered from 1.
@@ -122,7 +138,7 @@ impl Load {
 
     /// The statement that loads one key. It costs less time than a batch of one key.
     pub(super) fn single(&self, query: &Query) -> Result<Wrapped, SessionError> {
-        self.wrap_one(&for_one_key(query, &self.parameters))
+        self.wrap_one(query, |parameter, place| parameter.kind.scalar(place))
     }
 
     /// See [`PostgresPlan::of_short_lists`]. `None` if the key has no list.
@@ -132,7 +148,7 @@ impl Load {
             let value = kind.scalar(place);
             if lists.contains(number) { format!("ARRAY[{value}[1]]::{}", kind.sql()) } else { value }
         };
-        (!lists.is_empty()).then(|| self.wrap_one(&with_values(query, &self.parameters, value))).transpose()
+        (!lists.is_empty()).then(|| self.wrap_one(query, value)).transpose()
     }
 
     /// The parameters that a key's array gives as lists of a common type.
@@ -142,9 +158,19 @@ impl Load {
         typed.filter(move |(_, of)| self.key.is_array() && is_list(of)).map(|(parameter, _)| parameter)
     }
 
-    fn wrap_one(&self, inner: &str) -> Result<Wrapped, SessionError> {
+    /// `value` returns the expression for a parameter and its place.
+    fn wrap_one(&self, query: &Query, value: impl Fn(&Parameter, usize) -> String) -> Result<Wrapped, SessionError> {
+        let value = |parameter: &Parameter, place| match &self.clock {
+            Some(clock) if clock.indexes.contains(&(parameter.number - 1)) => {
+                format!("COALESCE({}, {})", value(parameter, place), clock.of.now())
+            }
+            _ => value(parameter, place),
+        };
+        let inner = &with_values(query, &self.parameters, value);
+        let head = self.clock.as_ref().map(|clock| with_values(&clock.head, &self.parameters, value));
+        let rows = self.with_head_row(head.as_deref().unwrap_or(SNAPSHOT), "1::int8", "__forebay_q");
         let labels = self.check_labels("1", "(SELECT) __forebay_k", |place, kind| kind.scalar(place));
-        let sql = format!("WITH __forebay_q AS (\n{inner}\n) {}{labels}", self.with_head_row("1::int8", "__forebay_q"));
+        let sql = format!("WITH __forebay_q AS (\n{inner}\n) {rows}{labels}");
         let mut single = Wrapped::new(sql, false, vec![self.signature.clone()], trial(inner, "(SELECT NULL::text)")?);
         let format = |parameter: &Parameter| if parameter.kind.sent_as() == SentAs::Bytea { BINARY } else { TEXT };
         single.statement.formats = self.parameters.iter().map(format).collect();
@@ -176,7 +202,7 @@ impl Load {
         let names: String = (1..=arrays.len()).map(|place| format!("c{place}, ")).collect();
         let keys = format!("ROWS FROM ({}) WITH ORDINALITY AS __forebay_k({names}__forebay_n)", arrays.join(", "));
         let labels = self.check_labels("__forebay_n", &keys, |place, _| format!("__forebay_k.c{place}"));
-        self.with_head_row("__forebay_k.__forebay_n", &format!("{keys} {joins}")) + &labels
+        self.with_head_row(SNAPSHOT, "__forebay_k.__forebay_n", &format!("{keys} {joins}")) + &labels
     }
 
     /// The end of a statement with enums. An unknown label is NULL in the query, where it could
@@ -218,7 +244,7 @@ impl Load {
     }
 
     /// Postgres turns the literal `now` into a constant when it analyses the statement.
-    fn with_head_row(&self, place: &str, from: &str) -> String {
+    fn with_head_row(&self, snapshot: &str, place: &str, from: &str) -> String {
         let values: Vec<String> = if self.is_object() {
             vec![self.object()]
         } else if self.shape == Shape::Rows {
@@ -227,11 +253,26 @@ impl Load {
             self.columns.iter().map(|column| format!("__forebay_q.{}", quoted_name(&column.name))).collect()
         };
         format!(
-            "SELECT NULL::int8, pg_catalog.pg_current_snapshot(), pg_catalog.pg_is_in_recovery(), 'now'::timestamptz{} \
+            "SELECT NULL::int8, {snapshot}, pg_catalog.pg_is_in_recovery(), 'now'::timestamptz{} \
              UNION ALL SELECT {place}, NULL, NULL, NULL, {} FROM {from}",
             self.nulls(),
             values.join(", ")
         )
+    }
+}
+
+impl LoadClock {
+    /// `types` has the types of all parameters, and `indexes` at least one of them.
+    pub(super) fn new(query: &Query, types: &[Type], indexes: &[usize]) -> Result<LoadClock, SessionError> {
+        let unfit = || SessionError::unfit("its comparison with the clock is not one of a column with a timestamp", "");
+        let type_of = |index: &usize| ClockType::named(&types.get(*index)?.name);
+        let of = indexes.first().and_then(type_of).filter(|of| indexes.iter().all(|it| type_of(it) == Some(*of)));
+        let (of, sql) = (of.ok_or_else(unfit)?, query.replace(|number| format!("${number}")));
+        let times =
+            ClockComparisons::of(&tokens(&sql).map_err(|_| unfit())?).interval(indexes, of).ok_or_else(unfit)?;
+        let times = times.map(|time| format!("pg_catalog.encode({time}, 'hex')")).join(", ");
+        let head = Query::parse(&format!("pg_catalog.concat_ws(' ', {SNAPSHOT}, {times})")).map_err(|_| unfit())?;
+        Ok(LoadClock { indexes: indexes.to_vec(), of, head })
     }
 }
 
@@ -249,7 +290,10 @@ impl Wrapped {
         self.statement = Statement {
             formats: std::mem::take(formats),
             result_formats: [TEXT; HEAD_COLUMNS].into_iter().chain(of_columns).collect(),
-            ..Statement::for_schema(std::mem::take(sql), (*id, &profile.settings))
+            ..Statement::for_schema(
+                std::mem::take(sql),
+                (*id, &profile.settings, profile.inputs.as_ref().map(|_| &profile.role)),
+            )
         };
     }
 }
@@ -281,7 +325,7 @@ pub(super) fn for_one_key(query: &Query, parameters: &[Parameter]) -> String {
 
 /// As [`for_one_key`]. `value` returns the expression for a parameter and its place.
 fn with_values(query: &Query, parameters: &[Parameter], value: impl Fn(&Parameter, usize) -> String) -> String {
-    let used = query.used();
+    let used = Vec::from_iter(parameters.iter().map(|parameter| parameter.number));
     query.replace(|number| {
         let place = place_among(&used, number);
         let parameter = &parameters[place - 1];

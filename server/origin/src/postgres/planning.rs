@@ -5,7 +5,8 @@ use bytes::BufMut;
 use super::columns::{self, refuse_unfit_columns};
 use super::describe::{Signature, place_among};
 use super::many;
-use super::plan::{self, Load, Parameter, PostgresPlan, Wrapped};
+use super::plan::{self, Load, LoadClock, Parameter, PostgresPlan, Wrapped};
+use super::prepared::Statement;
 use super::session::PostgresSession;
 use crate::exclusions::secrets::looks_secret;
 use crate::session::{LoadQuery, LoadedColumn, ManyQuery, SessionError, SettingError};
@@ -83,7 +84,11 @@ impl PostgresSession {
             let problem = format!("the new column \"{}\" looks like a secret", new.name);
             return Err(SessionError::unfit(problem, "--tables leaves it out in a few seconds"));
         }
+        let profile = queries.profile.as_deref();
+        let clocks = profile.map(|profile| &profile.clocks).filter(|clocks| !clocks.is_empty());
+        let inputs = profile.and_then(|profile| profile.inputs.as_ref()).filter(|inputs| !inputs.settings.is_empty());
         let load = Load {
+            clock: clocks.map(|clocks| LoadClock::new(query, &signature.types, clocks)).transpose()?,
             shape: *shape,
             key: key.clone(),
             signature,
@@ -94,7 +99,9 @@ impl PostgresSession {
         let single = load.single(query)?;
         self.describe(&single.statement.sql).await?;
         let batched = load.batched(query, &single);
-        let is_batched = !load.parameters.is_empty() && self.accepts(&batched.statement.sql).await?;
+        // The keys of a batch would share the settings and the interval.
+        let may_batch = !load.parameters.is_empty() && inputs.is_none() && clocks.is_none();
+        let is_batched = may_batch && self.accepts(&batched.statement.sql).await?;
         let mut plan = PostgresPlan {
             of_short_lists: load.of_short_lists(query)?,
             load,
@@ -102,6 +109,7 @@ impl PostgresSession {
             batched: is_batched.then_some(batched),
             least_joined: Default::default(),
             many: None,
+            inputs: inputs.map(|inputs| Statement::new(inputs.statement())),
         };
         if let Some(profile) = &queries.profile {
             for wrapped in [&mut plan.single].into_iter().chain(&mut plan.of_short_lists).chain(&mut plan.batched) {

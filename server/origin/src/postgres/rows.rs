@@ -16,7 +16,7 @@ use super::describe::Signature;
 use super::exchange::Description;
 use super::plan::Load;
 use crate::group::Shape;
-use crate::learned::wire_result;
+use crate::learned::wire_result::{self, ExactInterval};
 use crate::load::Value;
 use crate::load::results::{Found, KeyProblem, Results, add_row};
 use crate::session::SessionError;
@@ -114,12 +114,18 @@ impl<'p> RowReader<'p> {
         else {
             return Err(invalid());
         };
-        let snapshot: Snapshot =
-            str::from_utf8(snapshot).ok().and_then(|text| text.parse().ok()).ok_or_else(invalid)?;
+        let mut words = str::from_utf8(snapshot).map_err(|_| invalid())?.split(' ');
+        let snapshot: Snapshot = words.next().and_then(|text| text.parse().ok()).ok_or_else(invalid)?;
+        let mut time =
+            || words.next().and_then(|hex| u64::from_str_radix(hex, 16).ok()).map(u64::cast_signed).ok_or_else(invalid);
+        let interval = match &self.load.clock {
+            Some(clock) => Some(ExactInterval { of: clock.of, loaded_at: time()?, start: time()?, end: time()? }),
+            None => None,
+        };
         let snapshot = Arc::new(if of_standby || in_recovery == b"t" { snapshot.of_standby() } else { snapshot });
         for key in self.keys {
             if let Ok(found) = &mut results.keys[key.index] {
-                found.snapshot = Some(Arc::clone(&snapshot));
+                (found.snapshot, found.interval) = (Some(Arc::clone(&snapshot)), interval);
             }
         }
         Ok(head.buffer_bytes().slice_ref(analysed_at))

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwapOption, Guard};
 use forebay_origin::{DatabaseFacts, Hazards};
@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use super::{Answer, COMMAND, Urgency};
 use crate::Shared;
+use crate::clock::ServerClock;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -33,6 +34,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ClusterFacts {
     pub database: DatabaseFacts,
+    /// The least and the greatest time since Postgres has read its clock for them.
+    pub age: [Duration; 2],
     #[serde(default)]
     pub switches: PortSwitches,
 }
@@ -57,6 +60,7 @@ pub(crate) struct Knowledge {
     pub(crate) hazards: Arc<Hazards>,
     /// Rises with each change of the hazards. It is never 0.
     pub(crate) hazards_serial: u64,
+    pub(crate) clock: ServerClock,
     pub(crate) switches: PortSwitches,
 }
 
@@ -163,9 +167,12 @@ impl Poller {
         }
         let version = self.last.as_ref().map(|last| format!("{} {}", last.identity, last.version)).unwrap_or_default();
         let mode: &[u8] = if facts.has_migrated.swap(false, Relaxed) { b"NOW" } else { b"RECENT" };
-        let request = [COMMAND, b"FACTS", version.as_bytes(), mode];
+        let status = serde_json::to_vec(&shared.blank_status.with(&shared.counters)).unwrap_or_default();
+        let (request, began) = ([COMMAND, b"FACTS", version.as_bytes(), mode, &status], Instant::now());
         match shared.cluster.call(&request, Urgency::Optional, FACTS_TIMEOUT, &mut reply).await {
-            Ok(Answer::Value(json)) => self.take(shared, serde_json::from_slice(json).map_err(|it| it.to_string())?),
+            Ok(Answer::Value(json)) => {
+                self.take(shared, serde_json::from_slice(json).map_err(|it| it.to_string())?, began)
+            }
             Ok(Answer::Error(text)) if text.starts_with(b"ERR unknown command") => {
                 Err("the nodes run a release before 0.16".to_owned())
             }
@@ -178,11 +185,14 @@ impl Poller {
     fn take(
         &mut self,
         shared: &Shared,
-        ClusterFacts { mut database, switches }: ClusterFacts,
+        ClusterFacts { mut database, age, switches }: ClusterFacts,
+        asked_at: Instant,
     ) -> Result<Knowledge, String> {
+        let read_between = asked_at.checked_sub(age[1]).zip(Instant::now().checked_sub(age[0]));
+        let clock = ServerClock::new(database.clock, read_between.ok_or("the node has sent outdated facts")?.into());
         let last = self.last.as_ref().filter(|last| last.identity == database.identity);
         if last.is_none() {
-            shared.freshness.forget_position();
+            shared.freshness.set_server(&database.identity);
         }
         if last.is_none_or(|last| last.defaults != database.defaults || last.reloaded_at < database.reloaded_at) {
             self.epoch += 1;
@@ -198,7 +208,7 @@ impl Poller {
         let (identity, hazards) = (database.identity.clone(), database.hazards.clone());
         self.last = hazards.is_some().then_some(database);
         let hazards = hazards.ok_or("the node has sent incomplete facts")?;
-        Ok(Knowledge { identity, epoch: self.epoch, hazards, hazards_serial: self.hazards_serial, switches })
+        Ok(Knowledge { identity, epoch: self.epoch, hazards, hazards_serial: self.hazards_serial, clock, switches })
     }
 }
 

@@ -6,33 +6,35 @@
 //! 3. Postgres must have run the query once for a client of this port, and shown its columns.
 //! 4. A barrier must cover the port's signs.
 //! 5. A local copy has the result, or the cluster returns it, after a load if necessary.
+//! 6. If the read compares columns with the clock, the result must be exact at its times.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_origin::{QueryKey, WireResult, is_relative_time, key_of};
-use smallvec::SmallVec;
+use forebay_origin::WireResult;
 
 use super::Connection;
-use crate::Shared;
+use super::key::ReadKey;
+use crate::clock::Coverage;
 use crate::cluster::facts::{Knowledge, PortSwitches};
 use crate::cluster::{Answer, COMMAND, Urgency};
 use crate::conversation::read::{MAX_RESULT, ReadRequest};
+use crate::conversation::unprepared::Preparation;
 use crate::local::Holder;
 use crate::message::InvalidLength;
 use crate::session::{Fitness, KnownSession};
-use crate::statement::Read;
-use crate::texts::{Text, Variant};
+use crate::statement::{Description, Read};
+use crate::status::BypassReason;
+use crate::texts::{Variant, Witness};
 
 /// The longest wait for a load. The nodes' own limit is usually shorter (`--origin-load-timeout`).
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-const OFFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause of a query after the cluster has returned an error, or a result that the port cannot
 /// use.
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
+pub(super) const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
 
 /// The time without a probe after one has failed.
 const PAUSE_AFTER_PROBE: Duration = Duration::from_secs(10);
@@ -40,11 +42,6 @@ const PAUSE_AFTER_PROBE: Duration = Duration::from_secs(10);
 /// Postgres ends a session that has been idle for too long, and does not see hits. So a read goes
 /// to Postgres if this share of the session's timeout has passed.
 const SHARE_OF_IDLE_TIMEOUT: u32 = 16;
-
-/// The longest wait for a query's admission, and the interval of its offers, while the cluster
-/// learns at first sight.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
-const ADMISSION_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The buffer for replies is freed if it has grown beyond this size.
 const MAX_IDLE_REPLY: usize = 64 << 10;
@@ -55,40 +52,90 @@ impl Connection {
     pub(super) async fn answer(&mut self, request: ReadRequest) -> Result<(), InvalidLength> {
         let (statement, knowledge) = (Arc::clone(&request.statement), self.shared.facts.knowledge().clone());
         let (Some(read), Some(knowledge)) = (&statement.read, knowledge) else {
-            self.conversation.decline(request, None);
-            return Ok(());
-        };
-        let session = self.fit_session(read, &knowledge).await?;
-        let Some((variant, key)) = session.and_then(|session| self.key(&request, read, &session)) else {
-            self.conversation.decline(request, None);
+            self.bypass(request, BypassReason::NoAnswer, None);
             return Ok(());
         };
         let switches = knowledge.switches;
-        if switches.learns_at_first_sight {
-            Box::pin(self.shared.await_admission(&read.lifted.text, &variant, &key)).await;
-        }
-        let is_verified = variant.verified.load().is_some() || switches.learns_at_first_sight;
-        if !variant.is_cached.load(Relaxed) {
-            self.shared.offer_later(&read.lifted.text, &variant, key);
-        } else if is_verified && self.await_barrier(switches).await {
-            let holder = self.shared.local.holder();
-            if let Some(copy) = holder.as_ref().and_then(|holder| self.local_copy(holder, &key)) {
-                let is_hit = self.deliver(request, variant, &copy, switches);
-                self.shared.counters.local_hits.fetch_add(is_hit.into(), Relaxed);
+        let (session, found) = loop {
+            let Some(session) = self.fit_session(read, &knowledge).await? else {
+                self.bypass(request, BypassReason::Session, None);
                 return Ok(());
+            };
+            let found = match self.key(&request, read, (&session, &knowledge)) {
+                Ok(found) => found,
+                Err(reason) => {
+                    self.bypass(request, reason, None);
+                    return Ok(());
+                }
+            };
+            if switches.learns_at_first_sight {
+                Box::pin(self.shared.await_admission(&read.lifted.text, &found.variant, &found.key)).await;
             }
-            let mut reply = std::mem::take(&mut self.reply);
-            match self.fetch(&variant, &key, holder, &mut reply).await {
-                Some(result) => drop(self.deliver(request, variant, result, switches)),
-                None => self.conversation.decline(request, None),
+            if !switches.learns_at_first_sight || found.variant.successor.load().is_none() {
+                break (session, found);
             }
-            if reply.capacity() <= MAX_IDLE_REPLY {
-                self.reply = reply;
-            }
-            return Ok(());
+        };
+        let is_verified = found.variant.verified.load().is_some() || switches.learns_at_first_sight;
+        if !found.variant.is_cached.load(Relaxed) {
+            self.shared.offer_later(&read.lifted.text, &found.variant, found.key);
+            self.timed = Some((Arc::clone(&found.variant), Instant::now()));
+            self.bypass(request, BypassReason::NotCached, (!is_verified).then_some(found.variant));
+        } else if !is_verified {
+            self.bypass(request, BypassReason::Unverified, Some(found.variant));
+        } else if self.await_barrier(switches).await {
+            self.look_up(request, found, (&session, switches)).await;
+        } else {
+            self.bypass(request, BypassReason::FeedBehind, None);
         }
-        self.conversation.decline(request, (!is_verified).then_some(variant));
         Ok(())
+    }
+
+    /// Answers a `Parse` with the description of its text's witness, or lets it go to Postgres.
+    pub(super) async fn prepare(&mut self, preparation: Preparation) -> Result<(), InvalidLength> {
+        match self.known_description(&preparation).await? {
+            Some(known) => self.conversation.answer_preparation(
+                preparation,
+                known,
+                &mut self.client.input,
+                &mut self.client.output,
+            ),
+            None => self.conversation.decline_preparation(preparation),
+        }
+        Ok(())
+    }
+
+    async fn known_description(&mut self, preparation: &Preparation) -> Result<Option<Description>, InvalidLength> {
+        let read = preparation.statement.read.as_ref().filter(|read| read.lifted.text.has_witnesses());
+        let Some((read, knowledge)) = read.zip(self.shared.facts.knowledge().clone()) else { return Ok(None) };
+        let (session, lifted) = (self.fit_session(read, &knowledge).await?, &read.lifted);
+        let fits = |witness: &Arc<Witness>| {
+            let has_types = !preparation.describes || witness.description.parameters.len() == lifted.parameters;
+            has_types && (witness.parameters, &witness.values) == (lifted.parameters, &lifted.values)
+        };
+        let Some(witness) = session.and_then(|it| lifted.text.witness(&it.profile_digest)).filter(fits) else {
+            return Ok(None);
+        };
+        if !self.await_barrier(knowledge.switches).await {
+            return Ok(None);
+        }
+        let (holder, mut reply) = (self.shared.local.holder(), Vec::new());
+        let copy =
+            holder.as_ref().filter(|holder| self.has_lease(holder)).and_then(|it| it.copies.lock().peek(&witness.key));
+        let result = match &copy {
+            Some(copy) => Some(&copy[..]),
+            None => self.fetch(&witness.variant, &witness.key, holder, &mut reply).await.ok(),
+        };
+        if result.and_then(WireResult::split).is_some_and(|result| result.position <= witness.position) {
+            return Ok(Some(witness.description.clone()));
+        }
+        lifted.text.remove_witness(&witness);
+        Ok(None)
+    }
+
+    /// If the read succeeds at Postgres, `verifies` gets its columns.
+    fn bypass(&mut self, request: ReadRequest, reason: BypassReason, verifies: Option<Arc<Variant>>) {
+        self.shared.counters.count_bypass(reason);
+        self.conversation.decline(request, verifies);
     }
 
     /// The facts of the session, if the cache may answer it.
@@ -98,57 +145,38 @@ impl Connection {
         read: &Read,
         knowledge: &Knowledge,
     ) -> Result<Option<Arc<KnownSession>>, InvalidLength> {
-        let mut fitness = self.conversation.session.fitness(&self.shared.sessions, knowledge.epoch);
+        let mut fitness = self.conversation.session.fitness(&self.shared.sessions, knowledge);
         let has_failed = self.failed_probe_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_PROBE);
         let is_promising = || read.lifted.text.was_cached.load(Relaxed) || !read.lifted.text.pause.is_on();
         if matches!(fitness, Fitness::NeedsProbe) && is_promising() && !has_failed {
             Box::pin(self.probe()).await?;
-            fitness = self.conversation.session.fitness(&self.shared.sessions, knowledge.epoch);
+            fitness = self.conversation.session.fitness(&self.shared.sessions, knowledge);
             self.failed_probe_at = matches!(fitness, Fitness::NeedsProbe).then(Instant::now);
         }
         let Fitness::Known(session) = fitness else { return Ok(None) };
         let is_idle = |timeout| self.replied_at.elapsed() > timeout / SHARE_OF_IDLE_TIMEOUT;
-        let is_fit = session.facts.identity == knowledge.identity && !session.facts.idle_timeout.is_some_and(is_idle);
+        let is_fit = *self.conversation.server.as_ref().unwrap_or(&session.facts.identity) == knowledge.identity
+            && !session.facts.idle_timeout.is_some_and(is_idle);
         Ok((is_fit && self.conversation.is_quiet() && self.conversation.session.may_hit()).then_some(session))
+    }
+
+    /// A session whose reads all follow a `SET LOCAL` would otherwise need a probe in each transaction.
+    pub(super) async fn probe_if_unknown(&mut self) -> Result<(), InvalidLength> {
+        let knowledge = self.shared.facts.knowledge().clone();
+        match knowledge.map(|knowledge| self.conversation.session.fitness(&self.shared.sessions, &knowledge)) {
+            Some(Fitness::NeedsProbe) => self.probe().await,
+            _ => Ok(()),
+        }
     }
 
     async fn probe(&mut self) -> Result<(), InvalidLength> {
         self.shared.counters.probes.fetch_add(1, Relaxed);
-        self.begin_at_postgres().await?;
+        self.needs_idle_probe = !self.conversation.session.is_idle();
+        if self.conversation.has_deferred_begin() {
+            self.catch_up().await?;
+        }
         self.conversation.probe(&mut self.server.output);
         self.await_probe().await
-    }
-
-    /// The query and the key of a read. `None` if it cannot be cached now.
-    #[inline]
-    fn key(&mut self, request: &ReadRequest, read: &Read, session: &KnownSession) -> Option<(Arc<Variant>, QueryKey)> {
-        let binding = request.binding(&self.client.input).filter(|binding| binding.count == read.lifted.parameters)?;
-        if read.lifted.depends_on_parse && !request.has_text() {
-            let at_parse = self.shared.sessions.get(&read.parsed_in?)?;
-            (at_parse.profile_digest == session.profile_digest).then_some(())?;
-        }
-        let formats: SmallVec<i16, 32> = binding.result_formats().collect();
-        let description = request.statement.description.lock();
-        let variant = self.shared.texts.variant(&read.lifted.text, session, &description.parameters, &formats);
-        // Postgres refuses a list of formats that does not fit the columns.
-        let fits = |columns: &[u8]| columns.starts_with(&(binding.result_format_count() as u16).to_be_bytes());
-        let is_unfit = || variant.verified.load().as_ref().is_some_and(|verified| !fits(&verified.columns));
-        if variant.pause.is_on() || binding.result_format_count() > 1 && is_unfit() {
-            return None;
-        }
-        let json = &mut self.parameters;
-        json.clear();
-        json.push(b'[');
-        binding.write_values(&variant.types, json)?;
-        json.extend_from_slice(&read.lifted.values);
-        json.pop_if(|last| *last == b',');
-        json.push(b']');
-        // `now` means the start of the client's transaction.
-        if str::from_utf8(json).is_ok_and(is_relative_time) {
-            return None;
-        }
-        let key = key_of(variant.handle.as_bytes(), json).ok()?;
-        Some((variant, key))
     }
 
     /// False if the read must go to Postgres.
@@ -157,12 +185,42 @@ impl Connection {
         self.shared.is_current(switches) || Box::pin(self.shared.await_signs(switches.learns_at_first_sight)).await
     }
 
+    /// Answers with a local copy or with the cluster's result, if there is one.
     #[inline]
-    fn local_copy(&self, holder: &Holder, key: &[u8]) -> Option<Bytes> {
+    async fn look_up(&mut self, request: ReadRequest, found: ReadKey, context: (&KnownSession, PortSwitches)) {
+        let holder = self.shared.local.holder();
+        if let Some(copy) = holder.as_ref().and_then(|holder| self.local_copy(holder, &found)) {
+            let is_hit = self.deliver(request, found, &copy, context);
+            self.shared.counters.local_hits.fetch_add(is_hit.into(), Relaxed);
+            return;
+        }
+        let mut reply = std::mem::take(&mut self.reply);
+        match self.fetch(&found.variant, &found.key, holder, &mut reply).await {
+            Ok(result) => drop(self.deliver(request, found, result, context)),
+            Err(reason) => self.bypass(request, reason, None),
+        }
+        if reply.capacity() <= MAX_IDLE_REPLY {
+            self.reply = reply;
+        }
+    }
+
+    #[inline]
+    fn local_copy(&self, holder: &Holder, ReadKey { key, times, .. }: &ReadKey) -> Option<Bytes> {
+        let mut copies = self.has_lease(holder).then(|| holder.copies.lock())?;
+        let copy = copies.get(key)?;
+        if times.coverage(WireResult::split(&copy)?.interval) == Coverage::Ended {
+            copies.remove(key);
+            return None;
+        }
+        Some(copy)
+    }
+
+    #[inline]
+    fn has_lease(&self, holder: &Holder) -> bool {
         if holder.needs_renewal() {
             self.shared.request_barrier(0);
         }
-        holder.has_lease().then(|| holder.copies.lock().get(key))?
+        holder.has_lease()
     }
 
     /// Gets the result from the cluster, and lets the holder keep it.
@@ -173,39 +231,48 @@ impl Connection {
         key: &[u8],
         mut holder: Option<Arc<Holder>>,
         reply: &'r mut Vec<u8>,
-    ) -> Option<&'r [u8]> {
+    ) -> Result<&'r [u8], BypassReason> {
         let (shared, claim) = (&self.shared, holder.as_ref().and_then(|holder| holder.copies.lock().claim(key)));
         loop {
             let request = [COMMAND, b"READ", key, holder.as_ref().map_or(&[], |holder| &holder.name)];
             let request = &request[..3 + usize::from(holder.is_some())];
             let reading = shared.cluster.call(request, Urgency::Optional, READ_TIMEOUT, reply);
-            let answer =
-                self.cancel.unless_cancelled(reading).await?.inspect_err(|_| shared.facts.note_silence()).ok()?;
+            let answer = self.cancel.unless_cancelled(reading).await.ok_or(BypassReason::NoAnswer)?;
+            let answer = answer.inspect_err(|_| shared.facts.note_silence()).or(Err(BypassReason::NoAnswer))?;
             let has_lost_holder = answer == Answer::NoHolder;
             match holder.take_if(|_| has_lost_holder) {
                 Some(lost) => lost.fail(),
                 None => break,
             }
         }
-        match Answer::read(reply)? {
+        match Answer::read(reply).ok_or(BypassReason::NoAnswer)? {
             Answer::Value(result) => {
                 if let Some((holder, claim)) = holder.zip(claim) {
                     holder.copies.lock().store(key, claim, result);
                 }
-                return Some(result);
+                return Ok(result);
             }
-            Answer::Strings(mut passing) => return passing.next(),
-            Answer::Bypass(_) => variant.is_cached.store(false, Relaxed),
+            Answer::Strings(mut passing) => return passing.next().ok_or(BypassReason::NoAnswer),
+            Answer::Bypass(..) => {
+                variant.is_cached.store(false, Relaxed);
+                return Err(BypassReason::NotCached);
+            }
             // The load has failed for this key. Postgres gives the client its own error.
             Answer::Error(text) if text.starts_with(b"ORIGINERR") => {}
             _ => variant.pause.begin(PAUSE_AFTER_FAILURE),
         }
-        None
+        Err(BypassReason::NoAnswer)
     }
 
     /// Answers with the result, if it has the columns that the client expects. False if Postgres answers.
     #[inline]
-    fn deliver(&mut self, request: ReadRequest, variant: Arc<Variant>, result: &[u8], switches: PortSwitches) -> bool {
+    fn deliver(
+        &mut self,
+        request: ReadRequest,
+        ReadKey { variant, key, times }: ReadKey,
+        result: &[u8],
+        (session, switches): (&KnownSession, PortSwitches),
+    ) -> bool {
         let result = WireResult::split(result);
         let verified = variant.verified.load();
         let is_verified = |result: &WireResult<'_>| match verified.as_deref() {
@@ -220,58 +287,38 @@ impl Connection {
             None => verified.as_ref().zip(statement.read.as_ref()).is_some_and(|(it, read)| it.at <= read.parsed_at),
         };
         match result.filter(|result| result.rows.len() <= MAX_RESULT).filter(is_verified) {
+            Some(result) if times.coverage(result.interval) != Coverage::Exact => {
+                self.bypass(request, BypassReason::Clock, None)
+            }
             Some(result) if is_as_prepared(&result) && self.conversation.can_answer(&request, &result) => {
                 if !self.shared.freshness.has_reached(result.position) && !switches.ignores_positions {
                     self.shared.note_sign(true);
                 }
                 self.shared.counters.hits.fetch_add(1, Relaxed);
+                let is_witness = |read: &&Read| !read.has_witness.load(Relaxed) && result.position <= read.parsed_after;
+                if let Some(read) = statement.read.as_ref().filter(|read| request.was_prepared() && is_witness(read)) {
+                    let parameters = statement.description.lock().parameters.clone();
+                    read.has_witness.store(true, Relaxed);
+                    read.lifted.text.add_witness(Witness {
+                        profile_digest: session.profile_digest,
+                        parameters: read.lifted.parameters,
+                        values: read.lifted.values.clone(),
+                        description: Description { parameters, columns: Some(Bytes::copy_from_slice(result.columns)) },
+                        position: read.parsed_after,
+                        variant: Arc::clone(&variant),
+                        key,
+                    });
+                }
                 let (input, outputs) = (&mut self.client.input, [&mut self.client.output, &mut self.server.output]);
                 self.conversation.answered(request, (result, &variant.profile), input, outputs);
                 return true;
             }
-            Some(_) => self.conversation.decline(request, verified.is_none().then_some(variant)),
+            Some(_) => self.bypass(request, BypassReason::Unverified, verified.is_none().then_some(variant)),
             None => {
                 variant.verified.store(None);
-                self.conversation.decline(request, Some(variant));
+                self.bypass(request, BypassReason::Unverified, Some(variant));
             }
         }
         false
-    }
-}
-
-impl Shared {
-    /// Offers a read without delaying it. While too many offers wait, it is not counted.
-    fn offer_later(self: &Arc<Self>, text: &Arc<Text>, variant: &Arc<Variant>, key: QueryKey) {
-        let Ok(permit) = Arc::clone(&self.cluster.offers).try_acquire_owned() else { return };
-        let (shared, text, variant) = (Arc::clone(self), Arc::clone(text), Arc::clone(variant));
-        tokio::spawn(async move {
-            shared.offer(&text, &variant, &key).await;
-            drop(permit);
-        });
-    }
-
-    async fn await_admission(&self, text: &Text, variant: &Variant, key: &[u8]) {
-        let began = Instant::now();
-        while !variant.is_cached.load(Relaxed) && !variant.pause.is_on() {
-            self.offer(text, variant, key).await;
-            if began.elapsed() > ADMISSION_TIMEOUT {
-                variant.pause.begin(ADMISSION_TIMEOUT);
-            }
-            tokio::time::sleep(ADMISSION_INTERVAL).await;
-        }
-    }
-
-    async fn offer(&self, text: &Text, variant: &Variant, key: &[u8]) {
-        let request = [COMMAND, b"OFFER", key, variant.definition.as_bytes(), variant.refusal.as_bytes()];
-        let pause = match self.cluster.call(&request, Urgency::Optional, OFFER_TIMEOUT, &mut Vec::new()).await {
-            Ok(Answer::Ok) => {
-                text.was_cached.store(true, Relaxed);
-                return variant.is_cached.store(true, Relaxed);
-            }
-            Ok(Answer::Bypass(pause)) => pause,
-            _ => PAUSE_AFTER_FAILURE,
-        };
-        variant.pause.begin(pause);
-        text.pause.begin(pause);
     }
 }

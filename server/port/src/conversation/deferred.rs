@@ -38,7 +38,7 @@ impl Conversation {
         // Postgres would apply the wrong one of its timeouts to an idle session.
         let is_fit = |fitness| matches!(fitness, Fitness::Known(it) if it.facts.identity == knowledge.identity && it.facts.idle_timeout.is_none());
         self.session.is_idle()
-            && is_fit(self.session.fitness(&self.shared.sessions, knowledge.epoch))
+            && is_fit(self.session.fitness(&self.shared.sessions, knowledge))
             && self.is_worth_deferring(&input[request.length..], knowledge)
     }
 

@@ -51,6 +51,11 @@ impl Names {
         if name.is_empty() { self.unnamed_portal.as_ref() } else { self.portals.get(name) }
     }
 
+    /// True if a statement with this name would be remembered.
+    pub(super) fn can_add(&self, name: &[u8], statement: &Statement) -> bool {
+        !self.statements.contains_key(name) && self.bytes + statement.weight() <= MAX_BYTES
+    }
+
     /// Postgres refuses a second statement of the same name, so that one is forgotten.
     #[inline]
     pub(super) fn set_statement(&mut self, name: &[u8], statement: Option<Arc<Statement>>) {

@@ -1,21 +1,21 @@
 //! The messages of one read that the port may answer, and the reply to them.
 //!
 //! That is a `Query`, or `[Parse] Bind [Describe] Execute [Close] [Flush] Sync` with the unnamed
-//! portal. A `Parse` must be that of the unnamed statement, so Postgres prepares each named one
-//! itself.
+//! portal.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use forebay_origin::{Profile, WireResult};
 
 use super::Conversation;
 use super::names::Owed;
+use super::unprepared::Preparation;
 use crate::cluster::facts::Knowledge;
 use crate::message::{self, Fields, HEADER};
-use crate::statement::Statement;
 use crate::statement::parameters::Binding;
+use crate::statement::{Description, Statement};
 use crate::texts::Variant;
 
 /// The most bytes in the rows of a hit. Larger results are streamed from Postgres.
@@ -34,6 +34,8 @@ pub(crate) struct ReadRequest {
 
 struct Extended {
     parse: Option<Range<usize>>,
+    /// True if the `Parse` names its statement.
+    is_named: bool,
     bind: Range<usize>,
     execute: Range<usize>,
     describes: bool,
@@ -50,15 +52,16 @@ pub(super) struct Declined {
 
 pub(super) enum Found {
     Read(ReadRequest),
+    Preparation(Preparation),
     /// The input ends within a message of what may be a read.
     Incomplete,
     Other,
 }
 
 /// The complete messages at the beginning of the input.
-struct Messages<'i> {
+pub(super) struct Messages<'i> {
     input: &'i [u8],
-    at: usize,
+    pub(super) at: usize,
     is_incomplete: bool,
 }
 
@@ -66,10 +69,15 @@ impl Conversation {
     #[inline]
     pub(super) fn find_read(&mut self, input: &[u8], knowledge: Option<&Knowledge>) -> Found {
         match self.parse_request(input, knowledge) {
+            Found::Read(it) if it.name(input).is_some_and(|name| !self.may_defer(name, &it.statement)) => {
+                self.decline(it, None);
+                Found::Other
+            }
             Found::Read(it) if it.statement.read.is_none() && !self.may_answer_boundary(&it, input, knowledge) => {
                 self.decline(it, None);
                 Found::Other
             }
+            Found::Other => self.find_preparation(input, knowledge).map_or(Found::Other, Found::Preparation),
             found => found,
         }
     }
@@ -77,12 +85,13 @@ impl Conversation {
     /// Returns [`Found::Read`] if the first request has the messages of a read. The statement may still write.
     #[inline]
     pub(super) fn parse_request(&self, input: &[u8], knowledge: Option<&Knowledge>) -> Found {
-        let mut messages = Messages { input, at: 0, is_incomplete: false };
+        let mut messages = Messages::of(input);
         let (parsed, extended) = match messages.take(b'Q') {
             Some((_, fields)) => (Some(self.read_statement(b'Q', fields, knowledge)), None),
             None => match messages.extended() {
                 Some(extended) => {
-                    let fields = extended.parse.clone().map(|parse| Fields(&input[parse][HEADER + 1..]));
+                    let mut fields = extended.parse.clone().map(|parse| Fields(&input[parse][HEADER..]));
+                    fields.as_mut().and_then(Fields::string);
                     (fields.map(|fields| self.read_statement(b'P', fields, knowledge)), Some(extended))
                 }
                 None if messages.is_incomplete => return Found::Incomplete,
@@ -92,7 +101,8 @@ impl Conversation {
         let bound =
             || self.names.statement(Fields(&input[extended.as_ref()?.bind.clone()][HEADER + 1..]).name()?).cloned();
         // asyncpg asks for the types of the parameters, and then sends the same text again.
-        if let Some((statement, former)) = parsed.as_ref().zip(self.names.statement(b"")).filter(|_| self.is_unsynced) {
+        let is_same_batch = self.is_unsynced || self.owes_sync;
+        if let Some((statement, former)) = parsed.as_ref().zip(self.names.statement(b"")).filter(|_| is_same_batch) {
             statement.inherit_types(former);
         }
         let statement = parsed.or_else(bound).unwrap_or_else(Statement::unknown);
@@ -142,6 +152,11 @@ impl Conversation {
                 message::put(out, b'C', &[b"SELECT ", itoa::Buffer::new().format(result.count).as_bytes(), b"\0"]);
             }
         }
+        if let Some(parse) = extended.filter(|it| it.is_named).and_then(|it| it.parse.clone()) {
+            let promised =
+                Description { parameters: Vec::new(), columns: Some(Bytes::copy_from_slice(result.columns)) };
+            self.defer(&input[parse], Arc::clone(&read.statement), promised);
+        }
         self.end_reply(read, input, out);
         if self.is_unsynced {
             self.sync(to_server);
@@ -156,6 +171,7 @@ impl Conversation {
         }
         message::put(out, b'Z', &[&[self.session.status]]);
         let length = read.length;
+        self.owes_sync = false;
         self.note_owed(read, input);
         input.advance(length);
     }
@@ -165,10 +181,11 @@ impl Conversation {
     fn note_owed(&mut self, ReadRequest { statement, extended, .. }: ReadRequest, input: &[u8]) {
         let has_portal = !self.session.is_idle();
         let closed_portal = if has_portal { Owed::Close } else { Owed::Nothing };
-        let Some(Extended { parse, bind, execute, closes, .. }) = extended else {
+        let Some(Extended { parse, is_named, bind, execute, closes, .. }) = extended else {
             return self.forget_unnamed(Owed::Close, closed_portal);
         };
-        if let Some(parse) = parse {
+        if let Some(parse) = parse.filter(|_| !is_named) {
+            self.forget_unprepared(b"");
             self.names.owed_statement = Owed::Messages(input[parse].to_vec());
             self.names.set_statement(b"", Some(Arc::clone(&statement)));
         }
@@ -191,6 +208,18 @@ impl ReadRequest {
         }
     }
 
+    /// The name in its `Parse`, if it has one.
+    #[inline]
+    fn name<'i>(&self, input: &'i [u8]) -> Option<&'i [u8]> {
+        Fields(&input[self.extended.as_ref().filter(|it| it.is_named)?.parse.clone()?][HEADER..]).string()
+    }
+
+    /// True if the client has prepared the statement before, and may do so again.
+    #[inline]
+    pub(crate) fn was_prepared(&self) -> bool {
+        !self.has_text() || !self.statement.description.lock().parameters.is_empty()
+    }
+
     pub(super) fn describes_portal(&self) -> bool {
         self.extended.as_ref().is_some_and(|extended| extended.describes)
     }
@@ -211,9 +240,14 @@ impl ReadRequest {
 }
 
 impl<'i> Messages<'i> {
+    #[inline]
+    pub(super) fn of(input: &'i [u8]) -> Messages<'i> {
+        Messages { input, at: 0, is_incomplete: false }
+    }
+
     /// The place and the fields of the next message, if it has this tag.
     #[inline]
-    fn take(&mut self, tag: u8) -> Option<(Range<usize>, Fields<'i>)> {
+    pub(super) fn take(&mut self, tag: u8) -> Option<(Range<usize>, Fields<'i>)> {
         let rest = &self.input[self.at..];
         if rest.first() != Some(&tag) {
             return None;
@@ -226,24 +260,23 @@ impl<'i> Messages<'i> {
 
     /// `None` if the next message has this tag and another body.
     #[inline]
-    fn optional(&mut self, tag: u8, body: &[u8]) -> Option<bool> {
+    pub(super) fn optional(&mut self, tag: u8, body: &[u8]) -> Option<bool> {
         self.take(tag).map_or(Some(false), |(_, fields)| (fields.0 == body).then_some(true))
     }
 
     #[inline]
     fn extended(&mut self) -> Option<Extended> {
         let parse = self.take(b'P');
-        let names: &[u8] = if parse.is_some() { b"\0\0" } else { b"\0" };
-        if parse.as_ref().is_some_and(|(_, fields)| !fields.0.starts_with(b"\0")) {
-            return None;
-        }
-        let (bind, _) = self.take(b'B').filter(|(_, fields)| fields.0.starts_with(names))?;
+        let name = if let Some((_, mut fields)) = parse { Some(fields.string()?) } else { None };
+        let (bind, mut names) = self.take(b'B')?;
+        (names.string()?.is_empty() && name.is_none_or(|name| names.string() == Some(name))).then_some(())?;
+        let is_named = name.is_some_and(|name| !name.is_empty());
         let describes = self.optional(b'D', b"P\0")?;
         let (execute, Fields(&[0, a, b, c, d])) = self.take(b'E')? else { return None };
         let max_rows = usize::try_from(i32::from_be_bytes([a, b, c, d])).ok().filter(|rows| *rows > 0);
         let closes = self.optional(b'C', b"P\0")?;
         self.optional(b'H', b"")?;
         let (parse, max_rows) = (parse.map(|(place, _)| place), max_rows.unwrap_or(usize::MAX));
-        self.optional(b'S', b"")?.then_some(Extended { parse, bind, execute, describes, closes, max_rows })
+        self.optional(b'S', b"")?.then_some(Extended { parse, is_named, bind, execute, describes, closes, max_rows })
     }
 }

@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use forebay_origin::SessionFacts;
 
 use super::read::MAX_RESULT;
+use super::unprepared::put_outdated_error;
 use super::{Conversation, Expected, MAX_INSPECTED, Request, Sender};
 use crate::message::{self, Fields, HEADER, InvalidLength};
 use crate::statement::Statement;
@@ -38,11 +39,13 @@ impl Conversation {
             if self.is_reply_muted && passed > 0 {
                 to_client.extend_from_slice(&input[unsent..at]);
                 unsent = at + passed;
+                if std::mem::take(&mut self.is_reply_replaced) {
+                    put_outdated_error(to_client);
+                }
             }
             (at, self.reply_left) = (at + passed, self.reply_left - passed);
             let Some((tag, length)) = message::header(&input[at..])? else { break };
-            let is_read =
-                matches!(tag, b'C' | b'T' | b't' | b'Z' | b'S') || matches!(tag, b'D' | b'E') && self.is_probing();
+            let is_read = matches!(tag, b'C' | b'T' | b't' | b'Z' | b'S' | b'E') || tag == b'D' && self.is_probing();
             let inspected = if is_read && length <= MAX_INSPECTED { length } else { HEADER };
             let Some(body) = input.get(at + HEADER..at + inspected) else { break };
             self.is_reply_muted = !self.note_reply(tag, Fields(body), length, &mut findings);
@@ -73,6 +76,10 @@ impl Conversation {
                 if !self.match_reply(tag, &mut body, length, findings) {
                     self.lose();
                     return self.note_reply(tag, body, length, findings);
+                }
+                if sender == Sender::Refusal && tag == b'E' && is_only_error(body) {
+                    self.is_reply_replaced = true;
+                    return false;
                 }
                 // A failed probe is no concern of the client, unless it ends its session or its
                 // batch.
@@ -112,7 +119,7 @@ impl Conversation {
             return matches!(tag, b'E' | b'N');
         };
         match (tag, first.request) {
-            (b'D', Request::Execute) if first.sender == Sender::Probe => self.note_probe(*body),
+            (b'D', Request::Execute | Request::Query) if first.sender == Sender::Probe => self.note_probe(*body),
             (b'D', Request::Execute | Request::Query) => first.bytes += length,
             (b'1', Request::Parse) | (b'2', Request::Bind) | (b'3', Request::Close) | (b'n', Request::Describe) => {
                 self.expected.pop_front();
@@ -133,6 +140,8 @@ impl Conversation {
                 }
                 findings.has_commit |= self.session.completed(body.0);
             }
+            // The client's transaction has not begun at Postgres.
+            (b'Z', Request::Sync) if self.deferred.is_some() => drop(self.expected.pop_front()),
             (b'Z', Request::Sync | Request::Query) => {
                 let (Some(status), Some(ended)) = (body.0.first(), self.expected.pop_front()) else { return false };
                 self.end_statement(&ended);
@@ -217,7 +226,9 @@ impl Conversation {
         let count = row.count().unwrap_or_default();
         let text = |value: Option<_>| value.map(str::from_utf8).transpose().ok();
         let row: Option<Vec<_>> = (0..count).map(|_| text(row.value()?)).collect();
-        if let Some((facts, reads_committed)) = row.and_then(|row| SessionFacts::read(&row)) {
+        if let Some([Some(server), Some(pid)]) = row.as_deref() {
+            self.server = (pid.parse().ok() == self.announced_pid).then(|| (*server).to_owned());
+        } else if let Some((facts, reads_committed)) = row.and_then(|row| SessionFacts::read(&row)) {
             self.session.probed(&self.shared.sessions, facts, reads_committed);
         }
     }

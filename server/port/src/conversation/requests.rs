@@ -7,15 +7,21 @@ use bytes::{Buf, BytesMut};
 
 use super::names::{Names, Owed};
 use super::read::{Found, ReadRequest};
+use super::unprepared::Preparation;
 use super::{Conversation, Expected, MAX_INSPECTED, Request, Sender};
 use crate::cluster::facts::Knowledge;
 use crate::message::{self, Fields, HEADER, InvalidLength};
 use crate::statement::effect::Change;
+use crate::statement::parameters::Binding;
 use crate::statement::{Reader, Statement};
 
 /// The first bytes of a message that hold its names. A client that needs more makes the port forget
 /// all names.
 const NAME_BYTES: usize = 1024;
+
+/// The first bytes of a `Bind` that the port reads. They also hold the values of settings, such as the
+/// claims of a token.
+const BIND_BYTES: usize = 16 << 10;
 
 /// The reason why [`Conversation::take_requests`] has stopped before the end of its input.
 pub(crate) enum Stop {
@@ -23,8 +29,11 @@ pub(crate) enum Stop {
     Read(ReadRequest),
     /// The caller must pass it to [`Conversation::answer_boundary`].
     Boundary(ReadRequest),
-    /// The caller must call [`Conversation::send_deferred_begin`], and wait for Postgres' reply.
-    DeferredBegin,
+    /// The caller must pass it to [`Conversation::answer_preparation`] or [`Conversation::decline_preparation`].
+    Preparation(Preparation),
+    /// The caller must call [`Conversation::send_unprepared`] and then [`Conversation::send_deferred_begin`],
+    /// and wait for Postgres' replies to each.
+    Deferred,
 }
 
 impl Conversation {
@@ -33,7 +42,7 @@ impl Conversation {
     pub(crate) fn take_requests(
         &mut self,
         input: &mut BytesMut,
-        to_server: &mut BytesMut,
+        [to_client, to_server]: [&mut BytesMut; 2],
         may_answer: bool,
     ) -> Result<Option<Stop>, InvalidLength> {
         let knowledge = self.shared.facts.knowledge();
@@ -46,24 +55,34 @@ impl Conversation {
             let Some((tag, length)) = message::header(input)? else { return Ok(None) };
             let inspected = match tag {
                 b'Q' | b'P' if length <= MAX_INSPECTED => length,
-                b'P' | b'B' | b'D' | b'E' | b'C' => length.min(NAME_BYTES),
+                b'B' => length.min(BIND_BYTES),
+                b'P' | b'D' | b'E' | b'C' => length.min(NAME_BYTES),
                 _ => HEADER,
             };
             if input.len() < inspected {
                 return Ok(None);
+            }
+            if inspected == length && self.answer_follow_up(&input[..length], to_client) {
+                input.advance(length);
+                continue;
             }
             let may_hit = may_answer && self.is_quiet() && self.session.may_hit() && self.strings.are_standard();
             if may_hit && knowledge.is_some() && self.declined.is_none() {
                 match self.find_read(input, knowledge) {
                     Found::Read(read) if read.statement.read.is_some() => return Ok(Some(Stop::Read(read))),
                     Found::Read(boundary) => return Ok(Some(Stop::Boundary(boundary))),
+                    Found::Preparation(preparation) => return Ok(Some(Stop::Preparation(preparation))),
                     Found::Incomplete => return Ok(None),
                     Found::Other => {}
                 }
             }
-            if self.has_deferred_begin() && tag != b'X' {
-                return Ok(Some(Stop::DeferredBegin));
+            if ends_unnamed(tag, &input[HEADER..inspected]) {
+                self.forget_unprepared(b"");
             }
+            if (self.has_deferred_begin() || !self.unprepared.is_empty()) && tag != b'X' {
+                return Ok(Some(Stop::Deferred));
+            }
+            self.owes_sync = false;
             if !self.is_lost && self.note_request(tag, &input[HEADER..inspected], knowledge, to_server).is_none() {
                 self.note_unreadable(tag);
             }
@@ -79,7 +98,8 @@ impl Conversation {
         knowledge: Option<&Knowledge>,
     ) -> Arc<Statement> {
         let (texts, history) = (&self.shared.texts, self.session.history());
-        let reader = Reader { texts, knowledge, history, has_standard_strings: self.strings.are_standard() };
+        let position = self.shared.freshness.position();
+        let reader = Reader { texts, knowledge, history, position, has_standard_strings: self.strings.are_standard() };
         match (fields.string(), if tag == b'P' { fields.oids() } else { Some(Vec::new()) }) {
             (Some(sql), Some(types)) if fields.is_empty() && self.is_cached => Statement::read(sql, &types, reader),
             (Some(sql), _) if !self.is_cached => Statement::of_other_database(sql),
@@ -121,7 +141,7 @@ impl Conversation {
             }
             b'F' => self.run(Request::Query, Statement::unknown(), knowledge),
             b'P' => self.parse(fields.name()?, fields, knowledge),
-            b'B' => self.bind(fields.name()?, fields.name()?, to_server),
+            b'B' => self.bind([fields.name()?, fields.name()?], fields, to_server),
             b'D' => {
                 let (kind, name) = (fields.byte()?, fields.name()?);
                 Expected { statement: self.look_up(kind, name, to_server), ..Expected::of(Request::Describe) }
@@ -160,13 +180,17 @@ impl Conversation {
 
     fn parse(&mut self, name: &[u8], fields: Fields<'_>, knowledge: Option<&Knowledge>) -> Expected {
         let statement = self.statement_of(b'P', fields, knowledge);
+        self.declined.take_if(|declined| declined.verifies.is_none());
         self.names.set_statement(name, Some(statement));
         self.replace_statement(name);
         Expected { name: Some(name.into()), ..Expected::of(Request::Parse) }
     }
 
-    fn bind(&mut self, portal: &[u8], statement: &[u8], to_server: &mut BytesMut) -> Expected {
-        let statement = self.look_up(b'S', statement, to_server);
+    fn bind(&mut self, [portal, statement]: [&[u8]; 2], values: Fields<'_>, to_server: &mut BytesMut) -> Expected {
+        let statement = match self.look_up(b'S', statement, to_server) {
+            Some(it) if it.effect.binds_settings => it.bound(Binding::read(values).map(|_| values.0)),
+            statement => statement,
+        };
         self.names.set_portal(portal, statement);
         if portal.is_empty() {
             self.names.owed_portal = Owed::Nothing;
@@ -189,7 +213,7 @@ impl Conversation {
 
     /// Notes that a statement of this name ends. An owed portal that was bound to it cannot be
     /// replayed.
-    fn replace_statement(&mut self, name: &[u8]) {
+    pub(super) fn replace_statement(&mut self, name: &[u8]) {
         if let Owed::Messages(messages) = &self.names.owed_portal
             && Fields(&messages[HEADER + 1..]).name() == Some(name)
         {
@@ -201,7 +225,7 @@ impl Conversation {
     /// that request ends it. Later, an error could make Postgres skip it.
     fn settle_statement(&mut self, tag: u8, body: &[u8], to_server: &mut BytesMut) {
         let owed = std::mem::take(&mut self.names.owed_statement);
-        if matches!((tag, body), (b'Q' | b'X', _) | (b'P', [0, ..]) | (b'C', [b'S', 0])) {
+        if ends_unnamed(tag, body) {
             return;
         }
         // A `Parse` takes a snapshot, after which `BEGIN` could no longer choose an isolation
@@ -218,6 +242,7 @@ impl Conversation {
     }
 
     pub(super) fn forget_unnamed(&mut self, owed_statement: Owed, owed_portal: Owed) {
+        self.forget_unprepared(b"");
         self.names.set_statement(b"", None);
         self.names.set_portal(b"", None);
         (self.names.owed_statement, self.names.owed_portal) = (owed_statement, owed_portal);
@@ -248,7 +273,9 @@ impl Conversation {
             let owed = std::mem::take(&mut self.names.owed_portal);
             self.replay(b'P', owed, to_server);
         }
-        if kind == b'S' { self.names.statement(name) } else { self.names.portal(name) }.cloned()
+        let statement = if kind == b'S' { self.names.statement(name) } else { self.names.portal(name) }.cloned();
+        self.refuse_if_outdated(statement.as_deref().filter(|_| kind == b'S'), to_server);
+        statement
     }
 
     #[inline]
@@ -269,4 +296,10 @@ impl Conversation {
             |request: &Request| Expected { sender: Sender::Replay, name: name(*request), ..Expected::of(*request) };
         self.expected.extend(requests.iter().map(expected));
     }
+}
+
+/// True if the request ends the unnamed statement.
+#[inline]
+fn ends_unnamed(tag: u8, body: &[u8]) -> bool {
+    matches!((tag, body), (b'Q' | b'X', _) | (b'P', [0, ..]) | (b'C', [b'S', 0]))
 }

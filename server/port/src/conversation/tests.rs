@@ -1,6 +1,7 @@
 //! Fuzzes both directions of a conversation. `make fuzz` runs it for longer.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::BytesMut;
 use forebay_origin::Upstream;
@@ -10,6 +11,7 @@ use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
 use super::{Conversation, Stop};
+use crate::clock::ServerClock;
 use crate::cluster::facts::Knowledge;
 use crate::session::Session;
 use crate::{PortConfig, Shared, message};
@@ -79,11 +81,13 @@ fn conversation() -> Conversation {
         tls: None,
         threads: 1,
         max_clients: 1,
+        is_sidecar: false,
         local_memory: 0,
         counters: Arc::default(),
     });
     let (identity, hazards, switches) = Default::default();
-    shared.facts.assume(Knowledge { identity, epoch: 1, hazards, hazards_serial: 1, switches });
+    let clock = ServerClock::new(0, [Instant::now(); 2]);
+    shared.facts.assume(Knowledge { identity, epoch: 1, hazards, hazards_serial: 1, clock, switches });
     let parameters = [b"standard_conforming_strings\0on\0".to_vec(), b"client_encoding\0UTF8\0".to_vec()];
     Conversation::new(Arc::new(shared), Session::new([0; 32], 1), b"app", true, &parameters)
 }
@@ -150,7 +154,7 @@ fn decline_all(
     input: &mut BytesMut,
     output: &mut BytesMut,
 ) -> Result<(), message::InvalidLength> {
-    while let Some(stop) = conversation.take_requests(input, output, true)? {
+    while let Some(stop) = conversation.take_requests(input, [&mut BytesMut::new(), output], true)? {
         let Stop::Read(read) = stop else { unreachable!("only a session with a probe defers its transactions") };
         for oid in [0, 16, 17, 20, 23, 25, 701, 1082, 1184, 1700, 2950, 1007] {
             read.binding(input).and_then(|binding| binding.write_values(&vec![oid; binding.count], &mut Vec::new()));

@@ -59,6 +59,12 @@ impl Copies {
         Some(result)
     }
 
+    /// As [`Self::get`], but it is no hit.
+    pub(crate) fn peek(&self, key: &[u8]) -> Option<Bytes> {
+        let void_until = self.queries.get(&QueryDigest::of_key(key)?)?.void_until;
+        self.by_key.peek(key).filter(|copy| copy.claim > void_until)?.result.clone()
+    }
+
     /// Call it before the key is read from the node. Concurrent reads of a key share a claim.
     pub(crate) fn claim(&mut self, key: &[u8]) -> Option<Claim> {
         if self.queries.len() >= MAX_QUERIES {
@@ -111,7 +117,7 @@ impl Copies {
         }
     }
 
-    fn remove(&mut self, key: &[u8]) {
+    pub(crate) fn remove(&mut self, key: &[u8]) {
         self.bytes -= self.by_key.remove(key).map_or(0, |copy| copy.weight(key));
     }
 }

@@ -5,7 +5,7 @@ use forebay_origin::{Hazards, Token, TokenKind, is_select};
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 
-use crate::session::History;
+use crate::session::{History, chain};
 
 /// The settings that applications often change, and that change neither a result nor the isolation
 /// level.
@@ -19,6 +19,8 @@ pub(crate) struct Effect {
     pub(crate) writes: bool,
     /// True if it may change the catalog.
     pub(crate) migrates: bool,
+    /// True if parameters give settings their values. Then only [`Effect::bound`] has the digests.
+    pub(crate) binds_settings: bool,
     /// In the order of the text.
     pub(crate) changes: SmallVec<Change, 1>,
 }
@@ -49,7 +51,7 @@ impl Effect {
     }
 
     pub(crate) fn unknown() -> Effect {
-        Effect { shows: true, writes: true, migrates: false, changes: [Change::Unknown].into() }
+        Effect { shows: true, writes: true, changes: [Change::Unknown].into(), ..Effect::default() }
     }
 
     /// The effect of any number of statements. Without `hazards`, all that can run code are
@@ -60,6 +62,17 @@ impl Effect {
             effect.add(statement, hazards);
         }
         effect
+    }
+
+    /// The effect with these values of its parameters.
+    pub(crate) fn bound(&self, values: &[u8]) -> Effect {
+        let mut bound = Effect { binds_settings: false, ..self.clone() };
+        for change in &mut bound.changes {
+            if let Change::Set { digest, .. } = change {
+                *digest = chain(digest, values);
+            }
+        }
+        bound
     }
 
     fn add(&mut self, statement: &[Token<'_>], hazards: Option<&Hazards>) {
@@ -124,20 +137,19 @@ impl Effect {
         }
     }
 
-    /// Notes `SELECT set_config('name', 'value', false)`, as Django sends it. False for any other
+    /// Notes a SELECT that only calls `set_config`, as Django and PostgREST send it. False for any other
     /// statement.
     fn add_set_config(&mut self, statement: &[Token<'_>]) -> bool {
-        let call = match &statement[1..] {
-            [schema, dot, call @ ..] if schema.is("pg_catalog") && dot.text == "." => call,
-            call => call,
-        };
-        let [function, open, name, _, value, _, is_local, close] = call else { return false };
-        let is_call = function.is("set_config") && open.text == "(" && close.text == ")";
-        let is_plain = name.is_string() && !name.has_escapes() && value.is_string() && is_local.is_among("true false");
-        if is_call && is_plain {
-            self.add_setting(name.text.trim_matches('\''), statement, is_local.is("true"));
+        let mut depth = 0;
+        let calls = statement[1..].split(|token| {
+            depth += i32::from(token.text == "(") - i32::from(token.text == ")");
+            token.text == "," && depth == 0
+        });
+        let Some(calls) = calls.map(set_config_call).collect::<Option<Vec<_>>>() else { return false };
+        for (name, is_local) in calls {
+            self.add_setting(name, statement, is_local);
         }
-        is_call && is_plain
+        true
     }
 
     fn add_setting(&mut self, name: &str, statement: &[Token<'_>], is_local: bool) {
@@ -148,13 +160,32 @@ impl Effect {
         if name == "transaction_isolation" || name == "transaction" {
             return self.changes.push(Change::Isolation(None));
         }
-        // The value of a parameter is not in the text.
-        if statement.iter().any(|token| token.kind == TokenKind::Parameter) {
-            return self.add_unknown(false);
-        }
+        self.binds_settings |= statement.iter().any(|token| token.kind == TokenKind::Parameter);
         let digest = statement.iter().fold(Sha256::new(), |digest, it| digest.chain_update(it.text).chain_update([0]));
         self.changes.push(Change::Set { digest: digest.finalize().into(), is_local });
     }
+}
+
+/// The name in a call of `set_config` whose arguments are plain, and true if it is local. A name that
+/// is a parameter is returned as its placeholder.
+fn set_config_call<'t>(call: &[Token<'t>]) -> Option<(&'t str, bool)> {
+    let call = match call {
+        [call @ .., keyword, alias] if keyword.is("as") && alias.is_name() => call,
+        [schema, dot, call @ ..] if schema.is("pg_catalog") && dot.text == "." => call,
+        call => call,
+    };
+    let [function, open, arguments @ .., close] = call else { return None };
+    let plain = |argument: &[Token<'t>]| match argument {
+        [value] => Some(*value),
+        [value, colons, of] if colons.text == "::" && of.is_among("text varchar") => Some(*value),
+        _ => None,
+    };
+    let arguments: Vec<_> = arguments.split(|token| token.text == ",").map(plain).collect::<Option<_>>()?;
+    let [name, value, is_local] = arguments[..] else { return None };
+    let is_text = |token: Token<'_>| token.is_string() || token.kind == TokenKind::Parameter;
+    let is_call = function.is("set_config") && open.text == "(" && close.text == ")";
+    let is_plain = is_text(name) && !name.has_escapes() && is_text(value) && is_local.is_among("true false");
+    (is_call && is_plain).then(|| (name.text.trim_matches('\''), is_local.is("true")))
 }
 
 /// True if the modes of a transaction ask for READ COMMITTED. The last level counts.
@@ -199,7 +230,9 @@ mod tests {
             "SELECT f()",
             "UPDATE t SET a = f()",
             "DECLARE c CURSOR FOR SELECT f()",
-            "SELECT set_config('role', $1, true)",
+            "SELECT set_config('role', 'a', $1)",
+            "SELECT set_config('app.user', lower($1), true)",
+            "SELECT set_config('app.user', $1, true) FROM t",
             "WITH a AS (SELECT 1) SELECT * INTO TEMP t FROM a",
             "CALL p()",
             "EXECUTE s",
@@ -212,6 +245,14 @@ mod tests {
         let triggers = Hazards { writes_run_code: true, ..Hazards::default() };
         assert_eq!(Effect::of(&tokens("DELETE FROM t").unwrap(), Some(&triggers)), Effect::unknown());
         assert_eq!(effect("DELETE FROM t"), Effect { writes: true, ..Effect::read() });
+    }
+
+    #[test]
+    fn the_values_of_parameters_belong_to_a_change_of_settings() {
+        let unbound = effect("SELECT set_config('role', $1::text, true) AS r, pg_catalog.set_config($2, 'a', true)");
+        assert!(unbound.binds_settings && !unbound.writes);
+        assert!(matches!(unbound.changes[..], [Change::Set { is_local: true, .. }, Change::Set { .. }]));
+        assert!(unbound.bound(b"a") == unbound.bound(b"a") && unbound.bound(b"a") != unbound.bound(b"b"));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use forebay_origin::element_type;
 
 use crate::message::Fields;
 
-const MICROSECONDS_PER_DAY: i64 = 86_400_000_000;
+pub(crate) const MICROSECONDS_PER_DAY: i64 = 86_400_000_000;
 
 /// The most digits that are printed on each side of a `numeric`'s point.
 const MAX_DIGITS: i32 = 256;
@@ -148,7 +148,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// A day since 2000-01-01, in the years 1 to 9999. The calendar repeats after 400 years, which
 /// begin on 1 March here, so that a leap day ends its year.
-fn date(day: i64) -> Option<String> {
+pub(crate) fn date(day: i64) -> Option<String> {
     let (cycle, day) = ((day - 60).div_euclid(146_097), (day - 60).rem_euclid(146_097));
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);

@@ -50,7 +50,17 @@ impl PostgresPort {
         let max_clients = (descriptors::raise_limit_for(2 * config.maxclients) / 2).max(1);
         let (links, tls) = (Box::new(links), tls.map(postgres::tls));
         let local_memory = config.postgres.as_ref().map_or(0, |postgres| postgres.local_memory as usize);
-        let config = PortConfig { upstream, links, tls, threads: config.threads, max_clients, local_memory, counters };
+        let is_sidecar = config.postgres.as_ref().is_some_and(|postgres| !postgres.cache.is_empty());
+        let config = PortConfig {
+            upstream,
+            links,
+            tls,
+            threads: config.threads,
+            max_clients,
+            is_sidecar,
+            local_memory,
+            counters,
+        };
         Ok(PostgresPort {
             port: Port::start(config, PortListeners { tcp: listener.into_std()?, unix })?,
             _socket: socket,

@@ -20,6 +20,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
 
 use forebay_cluster::MemberStatus;
+use forebay_origin::ServerId;
 use forebay_port::BARRIER_LIFETIME;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -74,14 +75,15 @@ impl BypassState {
 }
 
 /// Waits until the commits so far have taken effect, and returns their position. If that takes too
-/// long, lets all nodes bypass their entries, and returns 0.
+/// long, lets all nodes bypass their entries, and returns 0. `server` has taken the commit, if the
+/// port knows that.
 ///
 /// # Errors
 /// Only [`SyncError::NothingCached`].
-pub async fn commit(cache: &Cache) -> Result<u64, SyncError> {
+pub async fn commit(cache: &Cache, server: Option<&ServerId>) -> Result<u64, SyncError> {
     let (bypass, began) = (&cache.freshness.bypass, Instant::now());
     if !bypass.is_stalled.load(Relaxed) {
-        match sync_to(cache, Scope::Ports, BARRIER_WAIT).await {
+        match sync_to(cache, Scope::Ports, server, BARRIER_WAIT).await {
             outcome @ (Ok(_) | Err(SyncError::NothingCached { .. })) => return outcome,
             Err(reason) if !bypass.is_on() => {
                 warn!("a commit has not taken effect, so all nodes bypass their entries until it has: {reason}");
@@ -108,7 +110,7 @@ pub(in crate::cache) async fn end_when_caught_up(cache: Arc<Cache>) -> ! {
         }
         let (before, began) = (*bypass.requests.lock(), Instant::now());
         let outcome = tokio::select! {
-            outcome = sync_to(&cache, Scope::Ports, CATCH_UP_TIMEOUT) => outcome,
+            outcome = sync_to(&cache, Scope::Ports, None, CATCH_UP_TIMEOUT) => outcome,
             never = while_stalled(&cache) => match never {},
         };
         if !matches!(outcome, Ok(_) | Err(SyncError::NothingCached { .. })) {

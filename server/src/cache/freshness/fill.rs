@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_origin::{GroupId, LoadError, Loaded, Refresh, Rules as GroupRules, Value};
+use forebay_origin::{GroupId, LoadError, Loaded, Refresh, Rules as GroupRules, Value, WireResult};
 use forebay_store::{Fence, Fill, FillOutcome, FillValue, Key, Keyspace, Presence, ReadOptions, UnixMillis, ValueRef};
 use smallvec::SmallVec;
 
@@ -136,6 +136,18 @@ impl Rules {
             None => self,
             Some(_) => Rules { fill: Fill { deadline, refresh_at: None, ..self.fill }, ..self },
         }
+    }
+
+    /// The same rules, but a result of the Postgres port ends with the interval in which it is exact.
+    pub(crate) fn while_exact(self, rules: &GroupRules, value: Option<&Value>, took: Duration) -> Rules {
+        let has_clock = rules.group.profile.as_ref().is_some_and(|profile| !profile.clocks.is_empty());
+        let Some(Value::String(result)) = value.filter(|_| has_clock) else { return self };
+        let Some(lifetime) = WireResult::split(result).and_then(|result| result.interval?.lifetime()) else {
+            return self;
+        };
+        let end = self.fill.filled_at + lifetime.saturating_sub(took).as_millis() as UnixMillis;
+        let deadline = self.fill.deadline.map_or(end, |deadline| deadline.min(end));
+        self.until(Some(deadline)).kept_if(end > self.fill.filled_at)
     }
 
     pub(crate) fn keeps(self) -> bool {

@@ -23,7 +23,7 @@ mod leader;
 use std::time::Duration;
 
 use forebay_cluster::peer::PeerCall;
-use forebay_origin::Feed;
+use forebay_origin::{Feed, ServerId};
 
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::Cache;
@@ -54,20 +54,25 @@ pub enum Scope {
 /// # Errors
 /// When that is not certain within `limit`.
 pub async fn sync(cache: &Cache, scope: Scope, limit: Duration) -> Result<(), SyncError> {
-    sync_to(cache, scope, limit).await.map(drop)
+    sync_to(cache, scope, None, limit).await.map(drop)
 }
 
 /// As [`sync`]. For [`Scope::Ports`], it returns a [position](forebay_origin::Snapshot::position)
-/// up to which all commits have taken effect, or 0.
+/// up to which all commits have taken effect, or 0. `server` has the caller's commits, if it knows that.
 ///
 /// # Errors
 /// As for [`sync`].
-pub async fn sync_to(cache: &Cache, scope: Scope, limit: Duration) -> Result<u64, SyncError> {
+pub async fn sync_to(
+    cache: &Cache,
+    scope: Scope,
+    server: Option<&ServerId>,
+    limit: Duration,
+) -> Result<u64, SyncError> {
     let mut has_leader = true;
     let attempts = async {
         loop {
             has_leader = true;
-            match attempt(cache, scope).await {
+            match attempt(cache, scope, server).await {
                 Err(SyncError::NoLeader) => has_leader = false,
                 outcome => return outcome.map(Option::unwrap_or_default),
             }
@@ -87,7 +92,8 @@ pub async fn answer(cache: &Cache, request: &[u8]) -> Vec<u8> {
         return super::epoch::answer(cache).await;
     }
     let Some(scope) = scope_of(request) else { return Vec::new() };
-    let outcome = tokio::time::timeout(LONGEST_FOR_PEERS, wait_as_leader(cache, scope)).await;
+    let server = server_in(&request[2..]);
+    let outcome = tokio::time::timeout(LONGEST_FOR_PEERS, wait_as_leader(cache, scope, server.as_ref())).await;
     serde_json::to_vec(&outcome.unwrap_or(Err(SyncError::NoLeader))).unwrap_or_default()
 }
 
@@ -96,19 +102,25 @@ pub fn scope_of(request: &[u8]) -> Option<Scope> {
     SCOPES.get(usize::from(*request.get(1)?)).copied()
 }
 
-async fn attempt(cache: &Cache, scope: Scope) -> Result<Option<u64>, SyncError> {
+/// The server that a port or another node has named. The text is empty if it is unknown.
+pub fn server_in(text: &[u8]) -> Option<ServerId> {
+    str::from_utf8(text).ok().filter(|text| !text.is_empty()).map(ServerId::from)
+}
+
+async fn attempt(cache: &Cache, scope: Scope, server: Option<&ServerId>) -> Result<Option<u64>, SyncError> {
     if !cache.core.is_frontend() {
-        match wait_as_leader(cache, scope).await {
+        match wait_as_leader(cache, scope, server).await {
             Err(SyncError::NoLeader) => {}
             outcome => return outcome,
         }
     }
-    let answer = ask_leader(cache, scope).ok_or(SyncError::NoLeader)?.await.map_err(|_| SyncError::NoLeader)?;
+    let answer = ask_leader(cache, scope, server).ok_or(SyncError::NoLeader)?.await.map_err(|_| SyncError::NoLeader)?;
     serde_json::from_slice(&answer).unwrap_or(Err(SyncError::UnreadableAnswer))
 }
 
-fn ask_leader(cache: &Cache, scope: Scope) -> Option<PeerCall> {
-    call_leader(cache, &[PeerTopic::Sync as u8, SCOPES.iter().position(|known| *known == scope)? as u8])
+fn ask_leader(cache: &Cache, scope: Scope, server: Option<&ServerId>) -> Option<PeerCall> {
+    let head = [PeerTopic::Sync as u8, SCOPES.iter().position(|known| *known == scope)? as u8];
+    call_leader(cache, &[&head, server.map(ServerId::to_string).unwrap_or_default().as_bytes()].concat())
 }
 
 /// While the cluster has no feed leader, a frontend asks any owner, which knows whether there are

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use foldhash::fast::FixedState;
-use forebay_origin::QueryDigest;
+use forebay_origin::{QueryDigest, SessionInputs};
 
 use super::registry::{Candidate, Refusal, weight};
 use crate::base::budget;
@@ -37,14 +37,18 @@ pub struct Offer<'r> {
     pub sql: &'r str,
     /// The reason why it is never cached, if its words show one.
     pub refusal: Option<&'r str>,
+    /// The time that Postgres needs for it without the cache, if a port has measured that.
+    pub cost_us: Option<u64>,
 }
 
 /// The reason why a client must run a query itself.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bypass {
     pub reason: Arc<str>,
     /// The time for which the answer will stay the same.
     pub pause: Duration,
+    /// The inputs with which a port may offer the query again.
+    pub inputs: Option<SessionInputs>,
 }
 
 #[derive(Default)]
@@ -53,7 +57,7 @@ pub(super) struct Demand {
     fingerprints: Vec<[u32; KEYS_OF_BUCKET]>,
     /// For each query, the requests since one of its keys has repeated.
     fruitless: HashMap<QueryDigest, u32>,
-    refused: HashMap<QueryDigest, (Arc<str>, Instant)>,
+    refused: HashMap<QueryDigest, (Bypass, Instant)>,
     /// The queries for the next report, and their weight.
     candidates: HashMap<QueryDigest, Candidate>,
     bytes: usize,
@@ -61,11 +65,11 @@ pub(super) struct Demand {
 
 impl Bypass {
     pub fn once(reason: &str) -> Bypass {
-        Bypass { reason: reason.into(), pause: Duration::ZERO }
+        Bypass { reason: reason.into(), pause: Duration::ZERO, inputs: None }
     }
 
     pub fn for_long(reason: &str) -> Bypass {
-        Bypass { reason: reason.into(), pause: LONGEST_PAUSE }
+        Bypass { reason: reason.into(), pause: LONGEST_PAUSE, inputs: None }
     }
 }
 
@@ -75,15 +79,15 @@ impl Demand {
             self.add(digest, offer, 0);
             return Bypass::for_long(reason);
         }
-        if let Some((reason, until)) = self.refused.get(&digest).filter(|(_, until)| *until > now) {
-            return Bypass { reason: Arc::clone(reason), pause: LONGEST_PAUSE.min(*until - now) };
+        if let Some((bypass, until)) = self.refused.get(&digest).filter(|(_, until)| *until > now) {
+            return Bypass { pause: *until - now, ..bypass.clone() };
         }
         if self.is_repeated(key) {
             self.fruitless.remove(&digest);
             self.add(digest, offer, 1);
         } else if self.count_fruitless(digest).is_multiple_of(FRUITLESS) {
             self.add(digest, offer, 0);
-            return Bypass { reason: super::registry::NO_REPEATS.into(), pause: FRUITLESS_PAUSE };
+            return Bypass { pause: FRUITLESS_PAUSE, ..Bypass::once(super::registry::NO_REPEATS) };
         }
         Bypass::once("it is not cached yet")
     }
@@ -95,9 +99,10 @@ impl Demand {
 
     /// Remembers the feed leader's answer to a report.
     pub(super) fn refuse(&mut self, refusals: Vec<Refusal>, now: Instant) {
-        for Refusal { digest, reason, time_left } in refusals {
+        for Refusal { digest, reason, time_left, inputs } in refusals {
             make_room(&mut self.refused);
-            self.refused.insert(digest, (reason.into(), now + time_left.min(LONGEST_PAUSE)));
+            self.refused
+                .insert(digest, (Bypass { inputs, ..Bypass::once(&reason) }, now + time_left.min(LONGEST_PAUSE)));
         }
     }
 
@@ -121,13 +126,16 @@ impl Demand {
         *count
     }
 
-    fn add(&mut self, digest: QueryDigest, Offer { sql, refusal }: Offer<'_>, repeats: u64) {
+    fn add(&mut self, digest: QueryDigest, Offer { sql, refusal, cost_us }: Offer<'_>, repeats: u64) {
         if let Some(known) = self.candidates.get_mut(&digest) {
             known.repeats += repeats;
+            known.cost_us = cost_us.or(known.cost_us);
         } else if self.bytes < budget::QUERIES.up_to(MAX_CANDIDATE_BYTES) {
             self.bytes += weight(sql);
-            self.candidates
-                .insert(digest, Candidate { sql: sql.to_owned(), repeats, refusal: refusal.map(str::to_owned) });
+            self.candidates.insert(
+                digest,
+                Candidate { sql: sql.to_owned(), repeats, refusal: refusal.map(str::to_owned), cost_us },
+            );
         }
     }
 }
@@ -143,7 +151,12 @@ mod tests {
     use super::*;
 
     fn note(demand: &mut Demand, sql: &str, parameter: usize, now: Instant) -> Bypass {
-        demand.note(QueryDigest::of(sql), format!("{sql}{parameter}").as_bytes(), Offer { sql, refusal: None }, now)
+        demand.note(
+            QueryDigest::of(sql),
+            format!("{sql}{parameter}").as_bytes(),
+            Offer { sql, refusal: None, cost_us: None },
+            now,
+        )
     }
 
     #[test]
@@ -169,8 +182,11 @@ mod tests {
     #[test]
     fn a_refusal_is_remembered_until_it_ends() {
         let (mut demand, now, time_left) = (Demand::default(), Instant::now(), Duration::from_secs(7));
-        demand.refuse(vec![Refusal { digest: QueryDigest::of("a"), reason: "no".to_owned(), time_left }], now);
-        assert_eq!(note(&mut demand, "a", 1, now), Bypass { reason: "no".into(), pause: time_left });
+        demand.refuse(
+            vec![Refusal { digest: QueryDigest::of("a"), reason: "no".to_owned(), time_left, inputs: None }],
+            now,
+        );
+        assert_eq!(note(&mut demand, "a", 1, now), Bypass { reason: "no".into(), pause: time_left, inputs: None });
         assert_eq!(note(&mut demand, "a", 1, now + time_left).pause, Duration::ZERO);
     }
 

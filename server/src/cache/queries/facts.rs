@@ -14,8 +14,8 @@ use crate::cache::Cache;
 /// The time for which a node hands out the same facts.
 const LIFETIME: Duration = Duration::from_millis(900);
 
-/// The last facts, and the start of their query.
-pub(super) type LastFacts = tokio::sync::Mutex<Option<(Instant, DatabaseFacts)>>;
+/// The last facts, and the start and the end of their query.
+pub(super) type LastFacts = tokio::sync::Mutex<Option<([Instant; 2], DatabaseFacts)>>;
 
 impl Cache {
     /// The facts for a port that has the hazards of the version `known`. With `is_urgent`, they are
@@ -28,12 +28,12 @@ impl Cache {
         let (origin, asked_at) = (self.origin.as_ref().ok_or(super::OFF)?, Instant::now());
         let mut last = self.queries.facts.lock().await;
         let is_recent = |at: Instant| at >= asked_at || !is_urgent && at.elapsed() < LIFETIME;
-        let mut database = match last.as_ref() {
-            Some((at, facts)) if is_recent(*at) => facts.clone(),
+        let ([began, ended], mut database) = match last.as_ref() {
+            Some(known @ ([began, _], _)) if is_recent(*began) => known.clone(),
             former => {
                 let (began, former) = (Instant::now(), former.map(|(_, facts)| facts));
                 let facts = origin.database_facts(former).await.map_err(|error| format!("Postgres: {error}"))?;
-                last.insert((began, facts)).1.clone()
+                last.insert(([began, Instant::now()], facts)).clone()
             }
         };
         database.hazards.take_if(|_| format!("{} {}", database.identity, database.version).as_bytes() == known);
@@ -48,7 +48,7 @@ impl Cache {
                 .into_iter()
                 .any(lacks),
         };
-        Ok(ClusterFacts { database, switches })
+        Ok(ClusterFacts { database, age: [ended.elapsed(), began.elapsed()], switches })
     }
 
     /// A node of an earlier release would neither load a port's queries nor bypass its entries.

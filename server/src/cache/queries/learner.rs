@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::state::StateChange;
 use forebay_cluster::{Release, levels};
-use forebay_feed::{ASIDE, FeedState, FeedStatus};
+use forebay_feed::{ASIDE, FeedState, FeedStatus, RefusedQuery};
 use forebay_origin::{
     Feed, LearnedQuery, MAX_GROUPS, Origin, Profile, QueryDigest, QueryText, Rules, SessionError, feed_for_queries,
 };
@@ -54,6 +54,8 @@ struct Learner<'c> {
     /// The fewest queries that the feed has lacked lately, and since when. `None` while it has all.
     waiting: Option<(usize, Instant)>,
     next_feed_choice: Instant,
+    /// The time that the feeds had spent at the database at the last step.
+    work_of_feeds: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -81,7 +83,14 @@ pub(in crate::cache) async fn learn(cache: Arc<Cache>) -> ! {
     let now = Instant::now();
     let last_round = Round { began: now, took: Duration::ZERO, surveys_before: Duration::ZERO, next: Some(now) };
     let (mut learner, mut ticks) = (
-        Learner { cache: &cache, origin, last_round, waiting: None, next_feed_choice: now },
+        Learner {
+            cache: &cache,
+            origin,
+            last_round,
+            waiting: None,
+            next_feed_choice: now,
+            work_of_feeds: Duration::ZERO,
+        },
         beat::every(LEARN_INTERVAL),
     );
     loop {
@@ -147,7 +156,7 @@ impl Learner<'_> {
         let (groups, feeds) = (self.origin.groups(), self.cache.freshness.feeds());
         let status = |feed| feeds.iter().find(|(own, _)| Some(*own) == feed).map(|(_, status)| status);
         let refused: HashMap<_, _> =
-            feeds.iter().flat_map(|(_, status)| status.refused_queries.iter().cloned()).collect();
+            feeds.iter().flat_map(|(_, status)| &status.refused_queries).map(|it| (&it.group, it)).collect();
         let is_followed = |rules| {
             self.cache.is_answered(rules) && status(rules.group.feed).is_some_and(|it| it.state == FeedState::Following)
         };
@@ -158,14 +167,21 @@ impl Learner<'_> {
             Some((fewest, since)) if fewest <= lacking.len() => Some((fewest, since)),
             _ => Some((lacking.len(), now)),
         };
+        let work = feeds.iter().map(|(_, it)| it.catalog_read_time + Duration::from_micros(it.counts.query_us)).sum();
+        let new_work = Duration::saturating_sub(work, std::mem::replace(&mut self.work_of_feeds, work));
         self.with_registry(|registry| {
             let state = |rules| if self.cache.is_answered(rules) { QueryState::Cached } else { QueryState::Admitted };
             registry.set_learned(groups.learned().map(|(digest, rules)| (digest, &*rules.group, state(rules))), now);
+            registry.add_shared_work(new_work);
             let feed = groups.learned().next().and_then(|(_, rules)| status(rules.group.feed));
             registry.feed_problem = feed.and_then(problem_of).map(str::to_owned);
             for (digest, rules) in lacking {
-                if let Some(reason) = refused.get(&rules.group.name) {
-                    registry.refuse_unfollowed(digest, reason, now);
+                match refused.get(&rules.group.name) {
+                    Some(RefusedQuery { reason, inputs: Some(inputs), .. }) => {
+                        registry.ask_for_inputs(digest, reason, inputs, now)
+                    }
+                    Some(RefusedQuery { reason, .. }) => registry.refuse_unfollowed(digest, reason, now),
+                    None => {}
                 }
             }
         });

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::groups::ListedQuery;
-use forebay_origin::{Group, Profile, QueryDigest};
+use forebay_origin::{Group, Profile, QueryDigest, SessionInputs};
 use serde::{Deserialize, Serialize};
 
 pub(super) const NO_REPEATS: &str = "its parameters do not repeat";
@@ -13,11 +13,15 @@ pub(super) const NO_REPEATS: &str = "its parameters do not repeat";
 /// A query is admitted when its keys have repeated this often.
 const LEAST_REPEATS: u64 = 2;
 
-/// A query is dropped if fewer than one in this many reads hit, in two windows in a row. The first
-/// window after its admission can be poor, because the cache is empty.
+/// A query is dropped after two poor windows in a row: fewer than one in this many reads hit, or its
+/// reverse queries cost more than the hits save. The first window can be poor because the cache is empty.
 const READS_PER_HIT: u64 = 5;
 const READS_OF_WINDOW: u64 = 200;
 const POOR_WINDOWS: u32 = 2;
+
+/// A window also ends when the query's reverse queries have taken this long, because a query with few reads
+/// can have many of them.
+const REVERSE_US_OF_WINDOW: u64 = 1_000_000;
 
 /// A query is dropped if this many loads have failed in a window, and more than half of its reads.
 const LEAST_ERRORS: u64 = 3;
@@ -43,6 +47,8 @@ pub(super) struct Candidate {
     /// The requests that would have been hits.
     pub(super) repeats: u64,
     pub(super) refusal: Option<String>,
+    /// See [`super::Offer::cost_us`].
+    pub(super) cost_us: Option<u64>,
 }
 
 /// The use of a learned query.
@@ -53,6 +59,8 @@ pub(super) struct Usage {
     pub(super) misses: u64,
     pub(super) loads: u64,
     pub(super) load_us: u64,
+    /// The query's share of the time of reverse queries.
+    pub(super) reverse_us: u64,
     pub(super) errors: u64,
     /// The errors that say nothing about the query.
     pub(super) outage_errors: u64,
@@ -67,6 +75,7 @@ pub(super) struct Refusal {
     pub(super) digest: QueryDigest,
     pub(super) reason: String,
     pub(super) time_left: Duration,
+    pub(super) inputs: Option<SessionInputs>,
 }
 
 /// The limits of the learned queries together.
@@ -95,6 +104,13 @@ struct Entry {
     repeats: u64,
     refusal: Option<(String, Instant)>,
     refusals: u32,
+    /// Set if it was refused because it lacks these inputs. Another entry then stands for it.
+    inputs: Option<SessionInputs>,
+    /// The least times of one run: without the cache, and in a load.
+    cost_us: Option<u64>,
+    least_load_us: Option<u64>,
+    /// Its share of the time of learning, barriers, checks and probes.
+    shared_us: u64,
     /// True if the feed has covered it since its last admission.
     was_cached: bool,
     /// True from a refusal until the cluster has removed its group, even if that takes longer.
@@ -134,6 +150,7 @@ impl QueryRegistry {
         for (digest, group, state) in learned {
             let entry = self.entries.entry(digest).or_insert_with(|| Entry::new(group.definition().into_owned(), now));
             (entry.state, entry.repeats) = (state, 0);
+            entry.inputs.take_if(|_| !entry.is_leaving);
             entry.was_cached |= state == QueryState::Cached && !entry.is_leaving;
         }
         for entry in self.entries.values_mut() {
@@ -150,14 +167,18 @@ impl QueryRegistry {
         now: Instant,
     ) -> Vec<Refusal> {
         let mut refusals = Vec::new();
-        for (digest, Candidate { sql, repeats, refusal }) in candidates {
+        for (digest, Candidate { sql, repeats, refusal, cost_us }) in candidates {
             let entry = self.entries.entry(digest).or_insert_with(|| Entry::new(sql, now));
             entry.used_at = now;
+            entry.cost_us = entry.cost_us.into_iter().chain(cost_us).min();
             match (refusal, entry.refusal_at(now)) {
                 (Some(reason), _) => entry.refusal = Some((reason, now + LONGEST_REFUSAL)),
-                (None, Some((reason, until))) => {
-                    refusals.push(Refusal { digest, reason: reason.clone(), time_left: *until - now })
-                }
+                (None, Some((reason, until))) => refusals.push(Refusal {
+                    digest,
+                    reason: reason.clone(),
+                    time_left: *until - now,
+                    inputs: entry.inputs.clone(),
+                }),
                 (None, None) => entry.repeats += repeats,
             }
         }
@@ -172,6 +193,7 @@ impl QueryRegistry {
             entry.used_at = now;
         }
         entry.total.add(usage);
+        entry.least_load_us = entry.least_load_us.into_iter().chain(usage.load_us.checked_div(usage.loads)).min();
         if entry.is_out(now) {
             return;
         }
@@ -181,6 +203,22 @@ impl QueryRegistry {
         } else {
             entry.window.add(usage);
             entry.judge_window(now);
+        }
+    }
+
+    /// Divides Forebay's own work at the database among the learned queries.
+    pub(super) fn add_shared_work(&mut self, took: Duration) {
+        let share = took.as_micros() as u64 / self.learned().count().max(1) as u64;
+        for entry in self.entries.values_mut().filter(|entry| entry.state != QueryState::Unknown) {
+            entry.shared_us += share;
+        }
+    }
+
+    /// Drops a query, so that the ports offer it again with these inputs.
+    pub(super) fn ask_for_inputs(&mut self, digest: QueryDigest, reason: &str, inputs: &SessionInputs, now: Instant) {
+        if let Some(entry) = self.entries.get_mut(&digest).filter(|entry| !entry.is_out(now)) {
+            entry.refuse(reason.to_owned(), now);
+            entry.inputs = Some(inputs.clone());
         }
     }
 
@@ -239,8 +277,8 @@ impl QueryRegistry {
         };
         let problem = self.feed_problem.as_ref().map(|problem| format!(": {problem}")).unwrap_or_default();
         let lacks = format!("the change feed does not follow it yet{problem}");
-        let mut listed =
-            Vec::from_iter(self.entries.iter().map(|(digest, entry)| entry.listed(*digest, waits, &lacks, now)));
+        let shown = self.entries.iter().filter(|(_, entry)| entry.inputs.is_none());
+        let mut listed = Vec::from_iter(shown.map(|(digest, entry)| entry.listed(*digest, waits, &lacks, now)));
         listed.sort_by(|one, other| (other.saved_ms, other.hits, &one.sql).cmp(&(one.saved_ms, one.hits, &other.sql)));
         listed
     }
@@ -278,6 +316,10 @@ impl Entry {
             repeats: 0,
             refusal: None,
             refusals: 0,
+            inputs: None,
+            cost_us: None,
+            least_load_us: None,
+            shared_us: 0,
             was_cached,
             is_leaving,
             is_suspect,
@@ -327,12 +369,24 @@ impl Entry {
         if errors >= LEAST_ERRORS && 2 * errors > reads {
             return self.fail(format!("its loads fail: {}", last_error.as_deref().unwrap_or_default()), now);
         }
-        if reads >= READS_OF_WINDOW {
+        if reads >= READS_OF_WINDOW || self.window.reverse_us >= REVERSE_US_OF_WINDOW {
             let window = std::mem::take(&mut self.window);
-            self.poor_windows = if window.hits() * READS_PER_HIT < reads { self.poor_windows + 1 } else { 0 };
-            if self.poor_windows >= POOR_WINDOWS {
-                self.refuse(format!("too few of its reads hit: {}", window.cause_of_misses()), now);
+            let flaw = self.flaw_of(&window);
+            self.poor_windows = if flaw.is_some() { self.poor_windows + 1 } else { 0 };
+            if let Some(reason) = flaw.filter(|_| self.poor_windows >= POOR_WINDOWS) {
+                self.refuse(reason, now);
             }
+        }
+    }
+
+    /// The reason why a window is poor. In doubt, a hit saves the higher of the two known times.
+    fn flaw_of(&self, window: &Usage) -> Option<String> {
+        let saved_us = window.hits().saturating_mul(self.cost_us.max(self.least_load_us).unwrap_or_default());
+        if window.hits() * READS_PER_HIT < window.reads {
+            Some(format!("too few of its reads hit: {}", window.cause_of_misses()))
+        } else {
+            let reason = "finding its keys after changes costs the database more than its hits save";
+            (saved_us < window.reverse_us).then(|| reason.to_owned())
         }
     }
 
@@ -348,8 +402,9 @@ impl Entry {
             _ if self.repeats == 0 && self.total.reads == 0 => Some(NO_REPEATS),
             _ => Some("it is used too rarely"),
         };
-        let Usage { misses, loads, load_us, .. } = self.total;
-        let saved_ms = self.total.hits().saturating_mul(load_us / loads.max(1)) / 1000;
+        let Usage { misses, reverse_us, .. } = self.total;
+        let saved_us = self.total.hits().saturating_mul(self.cost_us.or(self.least_load_us).unwrap_or_default());
+        let saved_ms = saved_us.checked_signed_diff(reverse_us + self.shared_us).unwrap_or_default() / 1000;
         let (digest, sql, reason) =
             (digest.to_string(), Profile::split(&self.sql).1.to_owned(), reason.map(str::to_owned));
         ListedQuery { digest, sql, hits: self.total.hits(), misses, saved_ms, reason }
@@ -378,6 +433,7 @@ impl Usage {
         self.misses += more.misses;
         self.loads += more.loads;
         self.load_us += more.load_us;
+        self.reverse_us += more.reverse_us;
         self.errors += more.errors;
         self.last_error = more.last_error.clone().or(self.last_error.take());
     }

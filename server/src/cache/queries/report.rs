@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::groups::ListedQuery;
 use forebay_origin::{GroupStatus, Origin, QueryDigest};
+use forebay_port::PortStatus;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -34,8 +35,19 @@ pub enum ListError {
 
 #[derive(Serialize, Deserialize)]
 enum Question {
-    Report { candidates: Vec<(QueryDigest, Candidate)>, usage: Vec<(QueryDigest, Usage)> },
+    Report(Report),
     List,
+    Ports,
+}
+
+/// One node's news since its last report.
+#[derive(Default, Serialize, Deserialize)]
+struct Report {
+    candidates: Vec<(QueryDigest, Candidate)>,
+    usage: Vec<(QueryDigest, Usage)>,
+    /// The time of its own requests to the database.
+    own_work: Duration,
+    ports: Vec<PortStatus>,
 }
 
 /// Sends this node's reports. A lost one only delays a decision.
@@ -45,11 +57,15 @@ pub(in crate::cache) async fn send(cache: Arc<Cache>) -> ! {
     loop {
         cache.queries.pause(&mut ticks).await;
         number += 1;
-        let candidates = cache.queries.demand.lock().take_candidates();
-        let usage =
-            if number.is_multiple_of(REPORTS_PER_USAGE) { new_usage(origin, &mut reported) } else { Vec::new() };
-        if !candidates.is_empty() || !usage.is_empty() {
-            let refusals: Option<Vec<Refusal>> = ask(&cache, Question::Report { candidates, usage }).await;
+        let mut report = Report { candidates: cache.queries.demand.lock().take_candidates(), ..Report::default() };
+        if number.is_multiple_of(REPORTS_PER_USAGE) {
+            (report.usage, report.own_work) = (new_usage(origin, &mut reported), origin.take_own_work());
+            if cache.queries.registry.lock().is_none() {
+                report.ports = cache.queries.ports.lock().take();
+            }
+        }
+        if report.candidates.len() + report.usage.len() + report.ports.len() > 0 || !report.own_work.is_zero() {
+            let refusals: Option<Vec<Refusal>> = ask(&cache, Question::Report(report)).await;
             cache.queries.demand.lock().refuse(refusals.unwrap_or_default(), Instant::now());
         }
     }
@@ -66,11 +82,16 @@ pub async fn list(cache: &Cache) -> Result<Vec<ListedQuery>, ListError> {
     ask(cache, Question::List).await.ok_or(ListError::NoLeader)
 }
 
+/// The ports that the feed leader knows. Empty if it does not answer.
+pub async fn ports(cache: &Cache) -> Vec<PortStatus> {
+    ask(cache, Question::Ports).await.unwrap_or_default()
+}
+
 /// Answers another process. Only members report, and the list has the clients' texts.
 pub fn answer(cache: &Cache, request: &[u8], is_member: bool, is_trusted: bool) -> Vec<u8> {
     match serde_json::from_slice(request.get(1..).unwrap_or_default()) {
-        Ok(question @ Question::Report { .. }) if is_member => answer_here(cache, question),
-        Ok(Question::List) if is_trusted => answer_here(cache, Question::List),
+        Ok(question @ Question::Report(_)) if is_member => answer_here(cache, question),
+        Ok(question @ (Question::List | Question::Ports)) if is_trusted => answer_here(cache, question),
         _ => Vec::new(),
     }
 }
@@ -81,7 +102,12 @@ fn answer_here(cache: &Cache, question: Question) -> Vec<u8> {
     let Some(registry) = registry.as_mut() else { return Vec::new() };
     let answer = match question {
         Question::List => serde_json::to_vec(&registry.list(room(cache), now)),
-        Question::Report { candidates, usage } => {
+        Question::Ports => serde_json::to_vec(&cache.queries.ports.lock().list(now)),
+        Question::Report(Report { candidates, usage, own_work, ports }) => {
+            registry.add_shared_work(own_work);
+            for status in ports {
+                cache.queries.ports.lock().note(status, now);
+            }
             for (digest, usage) in &usage {
                 registry.add_usage(*digest, usage, now);
             }
@@ -114,7 +140,7 @@ fn new_usage(origin: &Origin, reported: &mut HashMap<String, Usage>) -> Vec<(Que
         let (invalidated, emptied) = (usage.invalidated_keys, usage.invalidated_whole);
         let (old, new) = (
             before.remove(&name).unwrap_or_default(),
-            Usage { reads, misses, loads, load_us, errors, outage_errors, last_error: None, invalidated, emptied },
+            Usage { reads, misses, loads, load_us, errors, outage_errors, invalidated, emptied, ..Usage::default() },
         );
         if new != old {
             all.push((digest, Usage { last_error: last_error.map(|error| error.message), ..new.since(&old) }));
@@ -133,6 +159,7 @@ impl Usage {
             load_us: self.load_us - earlier.load_us,
             errors: self.errors - earlier.errors,
             outage_errors: self.outage_errors - earlier.outage_errors,
+            reverse_us: 0,
             last_error: None,
             invalidated: self.invalidated - earlier.invalidated,
             emptied: self.emptied - earlier.emptied,

@@ -34,7 +34,7 @@ impl Engine {
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
         let began = tokio::time::Instant::now();
-        let synced = sync_to(&self.node.cache, Scope::AllFeeds, limit).await;
+        let synced = sync_to(&self.node.cache, Scope::AllFeeds, None, limit).await;
         // This error says that the commits have taken effect in all other groups.
         let is_partial = matches!(synced, Err(SyncError::Unfollowed { .. }));
         let concluded = self.conclude_sync(session, synced, began + limit, reply).await;

@@ -8,7 +8,7 @@ use forebay_resp::{Args, Reply};
 use crate::base::error::CommandError;
 use crate::cache::freshness::bypass;
 use crate::cache::freshness::fill::LoadResult;
-use crate::cache::freshness::sync::{Scope, sync_to};
+use crate::cache::freshness::sync::{Scope, server_in, sync_to};
 use crate::cache::migrations;
 use crate::cache::queries::report;
 use crate::command::query::{self, PortRequest, QueryRequest};
@@ -79,14 +79,15 @@ impl Engine {
         let deadline = began + PORT_SYNC_TIMEOUT;
         let error = |reason| format!("ERR {reason}");
         cache.check_release_for_ports().map_err(error)?;
+        let server = || args.get(2).and_then(server_in);
         match request {
             PortRequest::Sync => {
                 let renewal = args
-                    .get(2)
+                    .get(3)
                     .map(|name| holders::find(&self.node.tracking, name))
                     .transpose()?
                     .map(HolderRenewal::begin);
-                let synced = sync_to(cache, Scope::Ports, PORT_SYNC_TIMEOUT).await;
+                let synced = sync_to(cache, Scope::Ports, server().as_ref(), PORT_SYNC_TIMEOUT).await;
                 let position = self.conclude_sync(session, synced, deadline, reply).await?;
                 let lease = if let Some(renewal) = renewal {
                     self.grant_lease(renewal, deadline).await?
@@ -98,7 +99,8 @@ impl Engine {
                 reply.bulk_integer(lease.as_millis() as i64);
             }
             PortRequest::Commit => {
-                let position = self.conclude_sync(session, bypass::commit(cache).await, deadline, reply).await?;
+                let synced = bypass::commit(cache, server().as_ref()).await;
+                let position = self.conclude_sync(session, synced, deadline, reply).await?;
                 // Without a position, the owners still have the entries that the commit has outdated.
                 self.revoke_local_copies(began, if position == 0 { Revocation::All } else { Revocation::Changed })
                     .await;
@@ -114,6 +116,9 @@ impl Engine {
             }
             PortRequest::Facts => {
                 let (known, is_urgent) = (args.get(2).unwrap_or_default(), args.get(3) == Some(b"NOW"));
+                if let Some(status) = args.get(4).and_then(|json| serde_json::from_slice(json).ok()) {
+                    cache.queries.ports.lock().note(status, std::time::Instant::now());
+                }
                 let facts = cache.port_facts(known, is_urgent).await.map_err(error)?;
                 reply.bulk(&serde_json::to_vec(&facts).unwrap_or_default());
             }

@@ -2,6 +2,7 @@
 
 use forebay_cluster::membership::groups::ListedQuery;
 use forebay_origin::{QueryDigest, TableName};
+use forebay_port::PortStatus;
 use serde::{Deserialize, Serialize};
 
 use super::{Question, ask_all};
@@ -22,6 +23,8 @@ pub struct QueriesView {
     /// The query that the request names, whether or not a list has it.
     chosen: Option<ListedQuery>,
     details: Option<QueryDetails>,
+    /// The sidecars, and the Postgres ports of nodes.
+    ports: Vec<PortStatus>,
 }
 
 /// The feed leader's knowledge of a learned query.
@@ -42,7 +45,7 @@ impl QueriesView {
             Err(ListError::Off) => Vec::new(),
             listed => listed?,
         };
-        let mut view = QueriesView::default();
+        let mut view = QueriesView { ports: report::ports(&node.cache).await, ..QueriesView::default() };
         if let Some(digest) = chosen {
             let name = digest.to_string();
             view.chosen = queries.iter().find(|query| query.digest == name).cloned();

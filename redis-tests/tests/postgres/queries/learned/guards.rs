@@ -13,7 +13,7 @@ use crate::postgres::feeds::derived::Store;
 fn nothing_is_cached_without_the_setting() {
     let mut store = Store::on(SCHEMA, "", &["--tables", "users"]);
     assert!(store.client.await_refusal(NAME, ONE).contains("--queries"));
-    assert!(store.client.command("FOREBAY.PORT SYNC").is_error("ERR"));
+    assert!(store.client.command("FOREBAY.PORT SYNC ''").is_error("ERR"));
     assert!(store.server.administer(&["queries"]).unwrap_err().contains("--queries"));
 }
 
@@ -23,7 +23,7 @@ fn a_login_at_another_database_is_refused_and_logged() {
     let url = database.url();
     let other = format!("{}/template1", url.rsplit_once('/').expect("the URL names a database").0);
     let mut store = Store::at(database, &url, "", &["--queries", "--queries-origin", &other]);
-    assert!(store.client.command("FOREBAY.PORT FACTS '' NOW").is_error("ERR"));
+    assert!(store.client.command("FOREBAY.PORT FACTS '' NOW ''").is_error("ERR"));
     let warning = "--queries-origin leads to another server or database";
     let is_logged = || {
         assert_eq!(store.client.query(NAME, ONE).rows(), None);
@@ -137,7 +137,7 @@ fn only_the_permission_for_queries_shows_their_entries() {
     assert_eq!(reader.command("RANDOMKEY"), Reply::NilBulk);
     assert!(!reader.command("SCAN 0 COUNT 100000").to_string().contains("query"));
     assert!(!reader.command("FOREBAY.GROUPS").to_string().contains("users"));
-    for line in ["FOREBAY.QUERIES", "FOREBAY.PORT SYNC", &format!("FOREBAY.QUERY '{NAME}' '{ONE}'")] {
+    for line in ["FOREBAY.QUERIES", "FOREBAY.PORT SYNC ''", &format!("FOREBAY.QUERY '{NAME}' '{ONE}'")] {
         assert!(reader.command(line).is_error("NOPERM"), "{line}");
     }
     for line in [

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_origin::internals::{
-    Catalog, Query, SessionError, Spelling, USE_OWN_PATH, USE_PATH_OF_LOADS, is_checked_for_time, place_among,
+    Catalog, Name, Query, SessionError, Spelling, USE_OWN_PATH, USE_PATH_OF_LOADS, is_checked_for_time, literal,
+    place_among,
 };
 use forebay_origin::{Exclusions, GroupConfig, Profile};
 use futures_util::future::BoxFuture;
@@ -17,7 +18,7 @@ use serde::Deserialize;
 
 use super::body::Names;
 use super::exposure::ExposureCheck;
-use super::needs;
+use super::needs::{self, Need};
 use super::rules::Analysis;
 use super::schema::{COLLATIONS, Schema};
 use super::walk::{CAPTURES, CaptureType, Parsed, Use, Walked, walk};
@@ -31,6 +32,14 @@ const TIME_LIMIT_OF_QUERY: Duration = Duration::from_secs(3);
 
 /// A feed reads no changes while it derives rules, so it does not wait long for a migration.
 const SETTINGS: &str = "SET LOCAL lock_timeout = 100; SET LOCAL jit = off; ";
+
+/// For the role `$1` and the settings `$2`: the role's oid, the login, whether that may assume the
+/// role, and the settings that belong to an extension which restricts them.
+const ASSUMPTION: &str = "
+    SELECT json_build_array(oid::int8, current_user,
+        pg_has_role(oid, CASE WHEN current_setting('server_version_num')::int4 < 160000 THEN 'MEMBER' ELSE 'SET' END),
+        ARRAY(SELECT name FROM pg_catalog.pg_settings WHERE $2 <> '' AND context <> 'user' AND lower(name) = ANY (string_to_array($2, ' '))))
+    FROM pg_catalog.pg_roles WHERE rolname = $1";
 
 /// A session at the primary, with the role and the search path of the loads.
 pub struct QueryAnalyzer {
@@ -108,15 +117,17 @@ impl QueryAnalyzer {
         schema.complete(&mut self.session, &tree, &use_path).await?;
         schema.collations = collations;
         let tokens = query.tokens();
+        // The captures after the parameters of a query with a profile are the values of settings.
+        let unused = if group.profile.is_some() { Spelling::Printed } else { Spelling::Ambiguous };
         let captures = captures().map(|(number, of)| CaptureType {
-            spelling: of.map_or(Spelling::Ambiguous, |of| Spelling::of(&of.name, of.is_enum)),
+            spelling: of.map_or(unused, |of| Spelling::of(&of.name, of.is_enum)),
             is_list: of.is_some_and(|of| of.is_list),
             is_in_array: group.key.is_array(),
             is_checked_for_time: is_checked_for_time(&tokens, number),
         });
         let has_relative_time = Names::of(&group.load).is_some_and(|names| names.has_relative_time);
-        let has_profile = group.profile.is_some();
-        let parsed = Parsed { tree, captures: captures.collect(), role, has_relative_time, has_profile };
+        let profile = group.profile.as_deref();
+        let mut parsed = Parsed { tree, captures: captures.collect(), role, login: role, has_relative_time, profile };
         // Such a group works with a function as a blind spot, so the function must not stop its
         // feed.
         let accepts_blind_spots = group.ttl.is_some() || group.kind.is_of_table();
@@ -125,11 +136,19 @@ impl QueryAnalyzer {
             Ok(walked) if !(accepts_blind_spots && walked.uses.iter().any(is_risky)) => walked,
             _ => walk(&parsed, schema, false).map_err(|reason| SessionError::unfit(reason, ""))?,
         };
-        if has_profile {
-            walked.needs = needs::of(&group.load, &parsed.tree, schema);
+        if let Some(profile) = profile {
+            let assumes_role = walked.inputs.is_some() || profile.inputs.is_some();
+            if assumes_role {
+                parsed.role = role_to_assume(&mut self.session, profile).await?;
+                let forbidden = walked.forbidden;
+                walked = walk(&parsed, schema, true).map_err(|reason| SessionError::unfit(reason, ""))?;
+                walked.forbidden = forbidden;
+            }
+            walked.needs = needs::of(&group.load, &parsed.tree, schema, parsed.role);
+            walked.needs.extend(assumes_role.then_some(Need::Role(parsed.role)));
         }
         if let Some(exposure) = &mut self.exposure {
-            exposure.check(&mut self.session, &walked, has_profile).await?;
+            exposure.check(&mut self.session, &walked, profile.is_some()).await?;
         }
         Ok(walked)
     }
@@ -154,6 +173,26 @@ impl QueryAnalyzer {
         );
         Ok(used.iter().copied().zip(self.session.json::<Vec<ParameterType>>(&sql).await?).collect())
     }
+}
+
+/// The oid of the profile's role.
+///
+/// # Errors
+/// If loads may not assume the role, or must not apply one of the inputs.
+async fn role_to_assume(session: &mut Catalog, profile: &Profile) -> Result<u32, SessionError> {
+    let names = Vec::from_iter(profile.input_names().map(String::as_str)).join(" ");
+    let sql = ASSUMPTION.replace("$2", &literal(&names)).replace("$1", &literal(&profile.role));
+    let (oid, login, may_assume, restricted): (u32, String, bool, Vec<String>) = session.json(&sql).await?;
+    let problem = match restricted.first() {
+        Some(name) => format!("it reads the setting {name}, which only some roles may change"),
+        None if may_assume => return Ok(oid),
+        None => format!(
+            "its result depends on the role, so loads must assume it: GRANT {} TO {}",
+            Name(&profile.role),
+            Name(&login)
+        ),
+    };
+    Err(SessionError::unfit(problem, ""))
 }
 
 /// The statement after which Postgres reads the group's query as it does in a load.

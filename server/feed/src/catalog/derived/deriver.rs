@@ -6,13 +6,12 @@
 //! before it. If a migration comes in between, the next sum differs, and the rules are derived
 //! again.
 
-use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use forebay_origin::QueriesConfig;
 use forebay_origin::internals::{Name, SessionError};
-use forebay_origin::{Cause, Derived, Diagnostic, Feed, GroupConfig, Keying, TableName};
+use forebay_origin::{Cause, Derived, Diagnostic, Feed, GroupConfig, Keying, SessionInputs, TableName};
 
 use super::analyzer::QueryAnalyzer;
 use super::lists;
@@ -26,14 +25,13 @@ const LOCKED: &str = "55P03";
 
 const COMPLETED: &str = "the list of invalidated_by is incomplete, so these rules apply in addition:";
 
+const LACKS_INPUTS: &str = "its result depends on the session, so ports offer it again with the role and its settings";
+
 const BY_HAND: &str = "name the tables in a list, such as invalidated_by = [\"products(id)\"]";
 
 /// A feed reads no changes during a catalog snapshot. So it derives further learned queries only
 /// for this long, and leaves the others to the next one.
 const TIME_FOR_QUERIES: Duration = Duration::from_millis(200);
-
-/// The most tables of one learned query, so that tables join the feed at a limited rate.
-const MAX_TABLES_OF_QUERY: usize = 16;
 
 /// The latest rules of each group.
 #[derive(Debug)]
@@ -56,6 +54,8 @@ struct Attempt {
     /// See [`Keying::reads_clock`]. After a failure, this is the former value.
     reads_clock: bool,
     failure: Option<SessionError>,
+    /// The inputs that the query needs, if its profile lacks one of them.
+    lacking_inputs: Option<SessionInputs>,
 }
 
 impl Deriver {
@@ -181,10 +181,13 @@ impl Deriver {
                 Ok(analyzer) => analyzer.walk(group).await,
                 Err(error) => Err(error.clone()),
             };
+            let mut lacking_inputs = None;
             if group.kind.is_untrusted() {
                 self.time_for_queries = self.time_for_queries.saturating_sub(began.elapsed());
-                walked = walked
-                    .and_then(|it| self.refusal(&it).map_or(Ok(it), |reason| Err(SessionError::unfit(reason, ""))));
+                walked = walked.and_then(|walked| {
+                    lacking_inputs = check_query(group, &walked)?;
+                    if lacking_inputs.is_some() { Err(SessionError::unfit(LACKS_INPUTS, "")) } else { Ok(walked) }
+                });
             }
             let former = self.attempts.remove(&group.name);
             let has_read_clock = former.as_ref().is_some_and(|attempt| attempt.reads_clock);
@@ -197,29 +200,13 @@ impl Deriver {
             if let Some(error @ SessionError::Unreachable(_)) = &failure {
                 analyzer = Err(error.clone());
             }
-            let attempt = Attempt { group: (*group).clone(), sum: *sum, analysis, reads_clock, failure };
+            let attempt =
+                Attempt { group: (*group).clone(), sum: *sum, analysis, reads_clock, failure, lacking_inputs };
             self.attempts.insert(group.name.clone(), attempt);
         }
         if let Ok(analyzer) = analyzer {
             analyzer.close().await;
         }
-    }
-
-    /// The reason why a learned query must not be cached.
-    fn refusal(&self, walked: &Walked) -> Option<String> {
-        if let Some(table) = walked.forbidden.first() {
-            return Some(format!("Forebay's login may not read {table}"));
-        }
-        let tables = || walked.uses.iter().flat_map(|usage| &usage.tables);
-        let count = BTreeSet::from_iter(tables().map(|table| table.full_name())).len();
-        Some(match (walked.blind_spots.first(), walked.of_session.first()) {
-            (Some(spot), _) => format!("it uses {spot}, which no feed follows"),
-            (_, Some(cause)) => format!("its result depends on the role or the session, because of {cause}"),
-            _ if walked.has_unlike_list => "it compares a list of parameters with a column of another type".to_owned(),
-            _ if count == 0 => "it reads no table".to_owned(),
-            _ if count > MAX_TABLES_OF_QUERY => format!("it reads more than {MAX_TABLES_OF_QUERY} tables"),
-            _ => return None,
-        })
     }
 
     /// The reason why no feed can cover the group.
@@ -244,11 +231,8 @@ impl Deriver {
             ),
             None => return None,
         };
-        Some(
-            group
-                .diagnostic("invalidated_by", problem, hint)
-                .caused_by(failure.as_ref().and_then(SessionError::refusal)),
-        )
+        let cause = attempt.lacking_inputs.clone().map(Cause::Inputs).or_else(|| failure.as_ref()?.refusal());
+        Some(group.diagnostic("invalidated_by", problem, hint).caused_by(cause))
     }
 
     /// The reasons why the group's rules are costly or incomplete. `missing_index` returns the
@@ -282,6 +266,26 @@ impl Deriver {
             )
             .collect()
     }
+}
+
+/// Returns the inputs that a learned query needs, if its profile lacks one of them.
+///
+/// # Errors
+/// The reason why the query must not be cached.
+fn check_query(group: &GroupConfig, walked: &Walked) -> Result<Option<SessionInputs>, SessionError> {
+    let of_session = if group.profile.is_some() { &walked.beyond_inputs } else { &walked.of_session };
+    let reason = match (walked.forbidden.first(), walked.blind_spots.first(), of_session.first()) {
+        (Some(table), ..) => format!("Forebay's login may not read {table}"),
+        (_, Some(spot), _) => format!("it uses {spot}, which no feed follows"),
+        (.., Some(cause)) => format!("its result depends on the role or the session, because of {cause}"),
+        _ if walked.has_unlike_list => "it compares a list of parameters with a column of another type".to_owned(),
+        _ if walked.uses.is_empty() => "it reads no table".to_owned(),
+        _ => {
+            let given = group.profile.as_ref().and_then(|profile| profile.inputs.as_ref());
+            return Ok(walked.inputs.clone().filter(|needed| !given.is_some_and(|given| given.covers(needed))));
+        }
+    };
+    Err(SessionError::unfit(reason, ""))
 }
 
 /// True if a feed analyses the group's query. The list of a plain table is always complete.

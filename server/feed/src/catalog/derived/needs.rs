@@ -25,6 +25,8 @@ pub(crate) enum Need {
     Execute(u32),
     /// The schema need not exist.
     Usage(String),
+    /// The role's attributes and memberships stay the same, because they choose its policies.
+    Role(u32),
 }
 
 /// Postgres checks a name's schema when it parses a text, but not when it uses a stored tree.
@@ -36,6 +38,9 @@ enum Form {
 
 struct Finder<'s> {
     schema: &'s Schema,
+    role: u32,
+    /// The tables whose policies were added, each with the role to which they apply.
+    secured: BTreeSet<(u32, u32)>,
     needs: BTreeSet<Need>,
     /// The trees that remain.
     next: Vec<(&'s Tree, Form)>,
@@ -44,9 +49,9 @@ struct Finder<'s> {
 }
 
 /// The needs of the query with this text and tree. They include parts that Postgres may skip.
-pub(super) fn of(text: &str, tree: &Tree, schema: &Schema) -> BTreeSet<Need> {
-    let (needs, views, types) = Default::default();
-    let mut finder = Finder { schema, needs, next: vec![(tree, Form::Text)], views, types };
+pub(super) fn of(text: &str, tree: &Tree, schema: &Schema, role: u32) -> BTreeSet<Need> {
+    let (secured, needs, views, types) = Default::default();
+    let mut finder = Finder { schema, role, secured, needs, next: vec![(tree, Form::Text)], views, types };
     finder.add_schemas(Names::of(text));
     while let Some((tree, form)) = finder.next.pop() {
         for node in tree.nodes() {
@@ -79,6 +84,11 @@ impl Finder<'_> {
         let columns = columns.into_iter().map(Some).chain([None]);
         self.needs.extend(columns.map(|column| Need::Select { table, column, owner }));
         self.needs.extend(relation.full_name().schema.filter(|_| form == Form::Text).map(Need::Usage));
+        let reader = owner.unwrap_or(self.role);
+        if relation.secured_for.contains(&reader) && self.secured.insert((table, reader)) {
+            let policies = relation.policies.iter().filter(|policy| policy.roles.contains(&reader));
+            self.next.extend(policies.map(|policy| (&policy.condition, Form::Stored { owner })));
+        }
         if let Some(query) = relation.query.as_ref().filter(|_| self.views.insert(table)) {
             self.next.push((query, Form::Stored { owner: relation.reads_as }));
         }

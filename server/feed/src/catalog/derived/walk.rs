@@ -12,12 +12,14 @@ mod conditions;
 mod folded;
 mod pins;
 mod safety;
+mod session;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 use forebay_origin::internals::{ARRAY, Element, Fold, Spelling};
+use forebay_origin::{Profile, SessionInputs};
 
 use super::constant;
 use super::facts::Facts;
@@ -27,6 +29,7 @@ use super::term::{Capture, Term, Value};
 use super::tree::{SCALAR, Tree};
 use calls::Call;
 use conditions::OuterJoin;
+use session::SessionUse;
 
 /// The alias of the subquery that stands for the captures.
 pub(super) const CAPTURES: &str = "__forebay_k";
@@ -62,6 +65,9 @@ pub(super) struct Walked {
     pub(super) hidden: BTreeSet<String>,
     /// The parts of the query whose results can differ between roles or sessions.
     pub(super) of_session: BTreeSet<String>,
+    /// The inputs with which a load reproduces these parts, and the parts that it cannot reproduce.
+    pub(super) inputs: Option<SessionInputs>,
+    pub(super) beyond_inputs: BTreeSet<String>,
     /// The tables and views that the role may not read.
     pub(super) forbidden: BTreeSet<String>,
     /// True if `= ANY` may compare a parameter's elements in another type than `IN` does.
@@ -80,7 +86,7 @@ pub(super) struct Use {
     pub(super) tables: Vec<Arc<Relation>>,
     /// The columns that the query reads. `None` for the whole row.
     pub(super) read: Option<BTreeSet<String>>,
-    /// True if row-level security applies.
+    /// True if row-level security applies to Forebay's own queries.
     pub(super) is_secured: bool,
     pub(super) is_in_function: bool,
     /// True if it has a fact because a condition has made an outer join an inner one.
@@ -95,15 +101,16 @@ pub(super) struct Use {
 }
 
 /// A group's query, as Postgres has analysed it.
-pub(super) struct Parsed {
+pub(super) struct Parsed<'g> {
     pub(super) tree: Tree,
     pub(super) captures: Vec<CaptureType>,
-    /// The role that runs it.
+    /// The role that runs it, and that of reverse queries.
     pub(super) role: u32,
+    pub(super) login: u32,
     /// True if a string of its text has a word such as `today`.
     pub(super) has_relative_time: bool,
-    /// True if it runs with other settings than reverse queries do.
-    pub(super) has_profile: bool,
+    /// Set if it runs with other settings than reverse queries do.
+    pub(super) profile: Option<&'g Profile>,
 }
 
 pub(super) struct CaptureType {
@@ -122,7 +129,10 @@ struct Walk<'t> {
     /// False if the server has another byte order.
     reads_constants: bool,
     enters_functions: bool,
-    has_profile: bool,
+    profile: Option<&'t Profile>,
+    login: u32,
+    /// See [`Self::note_leniency`].
+    lenient_call: Option<&'t Tree>,
     /// The types whose checks were walked.
     domains: BTreeSet<Option<u32>>,
     /// The calls around the present node, the outermost first.
@@ -157,7 +167,7 @@ struct Narrowed(Vec<Range<usize>>);
 ///
 /// # Errors
 /// The reason why the query cannot be analysed.
-pub(super) fn walk(parsed: &Parsed, schema: &Schema, enters_functions: bool) -> Result<Walked, &'static str> {
+pub(super) fn walk(parsed: &Parsed<'_>, schema: &Schema, enters_functions: bool) -> Result<Walked, &'static str> {
     let query = parsed.tree.items().first().unwrap_or(&parsed.tree);
     // The analyzer's view selects the constant 1.
     let one = query.get("targetList").items().first().map(|column| constant::read(column.get("expr"), schema));
@@ -166,7 +176,9 @@ pub(super) fn walk(parsed: &Parsed, schema: &Schema, enters_functions: bool) -> 
         captures: &parsed.captures,
         reads_constants: one == Some(Term::Constant("1".to_owned(), Spelling::Integer)),
         enters_functions,
-        has_profile: parsed.has_profile,
+        profile: parsed.profile,
+        login: parsed.login,
+        lenient_call: None,
         domains: BTreeSet::new(),
         calls: Vec::new(),
         outer_joins: Vec::new(),
@@ -201,7 +213,7 @@ impl<'t> Walk<'t> {
 
     fn select(&mut self, query: &'t Tree, mut narrowed: Narrowed) -> Vec<Term> {
         if query.has("rowMarks") {
-            self.found.of_session.insert("its locks on rows".to_owned());
+            self.note_session("its locks on rows".to_owned(), SessionUse::Other);
         }
         // With these, the query can return a row although no row passes its WHERE.
         if ["hasAggs", "havingQual", "groupingSets"].iter().any(|field| query.has(field)) {
@@ -344,14 +356,15 @@ impl<'t> Walk<'t> {
         if entry.has("inh") {
             self.add_children(relation, &mut tables);
         }
-        let (usage, is_secured) = (self.found.uses.len(), relation.secured_for.contains(&self.roles.1));
+        let (usage, has_policies) = (self.found.uses.len(), relation.secured_for.contains(&self.roles.1));
+        let is_secured = if self.profile.is_some() { relation.secured_for.contains(&self.login) } else { has_policies };
         self.steps += 1;
         let (read, is_in_function) = (Some(BTreeSet::new()), !self.calls.is_empty());
         self.found.uses.push(Use { oid, tables, read, is_secured, is_in_function, ..Use::default() });
         if !relation.secured_for.is_empty() {
-            self.found.of_session.insert(format!("the row-level security of {}", relation.full_name()));
+            self.note_session(format!("the row-level security of {}", relation.full_name()), SessionUse::Role);
         }
-        if is_secured {
+        if has_policies {
             self.policies(relation, usage);
         }
         Source::Use(usage)
@@ -381,22 +394,6 @@ impl<'t> Walk<'t> {
         }
     }
 
-    fn policies(&mut self, relation: &'t Relation, usage: usize) {
-        let role = self.roles.1;
-        let policies = || relation.policies.iter().filter(move |policy| policy.roles.contains(&role));
-        if !policies().any(|policy| policy.is_permissive) {
-            self.found.hidden.insert(relation.full_name().to_string());
-        }
-        self.within(0, |walk| {
-            let sources = vec![(1, Source::Use(usage))];
-            walk.scopes.push(Scope { query: &Tree::Nothing, sources });
-            for policy in policies() {
-                walk.term(&policy.condition);
-            }
-            walk.scopes.pop();
-        });
-    }
-
     /// Walks through an expression, and returns its value.
     fn term(&mut self, tree: &'t Tree) -> Term {
         let schema = self.schema;
@@ -417,6 +414,7 @@ impl<'t> Walk<'t> {
             ("NULLIFEXPR", [value, other]) => {
                 walk.note_functions(tree);
                 walk.term(other);
+                walk.note_leniency(tree);
                 Some(walk.term(value))
             }
             ("SUBLINK", _) if tree.word("subLinkType") == SCALAR => {

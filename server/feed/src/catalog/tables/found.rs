@@ -23,7 +23,7 @@ pub(super) struct Found {
     unlogged: Option<String>,
     pub(super) has_parent: bool,
     /// True if the table, or each of its partitions, has a replica identity.
-    has_identity: bool,
+    pub(super) has_identity: bool,
     /// True if a primary key is deferrable.
     is_deferrable: bool,
     /// True if all partitions have the same kind of replica identity as the table. Always false for

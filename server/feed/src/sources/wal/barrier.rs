@@ -7,8 +7,9 @@
 //! 3. When the server has sent all flushed log, it reports the position in a keepalive message.
 //! 4. New snapshots see each acknowledged commit. If they see no further transaction, the barrier has
 //!    the same position as the last one.
+//!
+//! One statement finds all that, and is also the [probe of the catalog](crate::catalog::watch).
 
-use forebay_origin::Snapshot;
 use forebay_origin::internals::{SessionError, session_error};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row};
@@ -16,20 +17,25 @@ use sqlx::{AssertSqlSafe, Row};
 use super::follow::Follower;
 use super::pump::Stream;
 use crate::catalog::tables::Scope;
+use crate::catalog::watch::CatalogProbe;
 use crate::change::FeedPosition;
 use crate::runtime::context::End;
 use crate::runtime::open_transactions::OpenTransactions;
 use crate::runtime::server_state::snapshot_with_own;
 
-/// With `local`, the commit is flushed whatever the role's setting, and waits for no standby.
-const END_OF_LOG: &str = "
-    SELECT pg_catalog.pg_current_snapshot()::text, inserted::text, ({others}),
-           CASE WHEN inserted > pg_catalog.pg_current_wal_flush_lsn() THEN
-               CASE WHEN pg_catalog.set_config('synchronous_commit', 'local', true)
-                   || pg_catalog.pg_logical_emit_message(true, 'forebay', '')::text IS NOT NULL
-               THEN pg_catalog.pg_current_xact_id()::text END
-           END
-    FROM pg_catalog.pg_current_wal_insert_lsn() inserted";
+/// Flushes the log up to `inserted`, and returns the id of its own transaction if it needs one. With
+/// `local`, the commit is flushed whatever the role's setting, and waits for no standby.
+const FLUSH: &str = "
+    CASE WHEN inserted > pg_catalog.pg_current_wal_flush_lsn() THEN
+        CASE WHEN pg_catalog.set_config('synchronous_commit', 'local', true)
+            || pg_catalog.pg_logical_emit_message(true, 'forebay', '')::text IS NOT NULL
+        THEN pg_catalog.pg_current_xact_id()::text END
+    END";
+
+const END_OF_LOG: &str = "FROM pg_catalog.pg_current_wal_insert_lsn() inserted";
+
+/// True unless the statement's snapshot is `$1`, that of the last barrier.
+const HAS_COMMITS: &str = "pg_catalog.pg_current_snapshot()::text <> $1";
 
 /// A barrier that waits for the stream.
 pub(super) struct AwaitedBarrier {
@@ -44,20 +50,16 @@ pub(super) struct AwaitedBarrier {
 impl Follower {
     /// Finds the barrier's position, and reports the gaps of commits before it.
     pub(super) async fn begin_barrier(&mut self, stream: &mut Stream, number: u64) -> Result<(), End> {
-        let mut probe = self.context.ask(stream.checks.catalog.probe(&mut stream.control)).await?;
-        let position = probe.snapshot.position();
-        let mut barrier = AwaitedBarrier { number, position, behind: FeedPosition::default(), refusal: None };
-        if !stream.synced.as_ref().is_some_and(|synced| synced.covers(&probe.snapshot)) {
-            let others = self.context.ask(stream.checks.catalog.others_query(&mut stream.control)).await?;
-            match self.context.ask(ask(&mut stream.control, &others)).await {
-                Ok((snapshot, behind, others)) => {
-                    (stream.synced, barrier.behind, probe.others) = (Some(snapshot), behind, Some(others))
-                }
-                // For example, the role may not call a function. The feed itself still works.
-                Err(refusal @ SessionError::Statement { .. }) => barrier.refusal = Some(refusal),
-                Err(error) => return Err(error.into()),
+        let (probe, behind, refusal) = match self.context.ask(probe_and_flush(stream)).await {
+            Ok((probe, behind)) => (probe, behind, None),
+            // For example, the role may not call a function. The feed itself still works.
+            Err(refusal @ SessionError::Statement { .. }) => {
+                let probe = self.context.ask(stream.checks.catalog.probe(&mut stream.control)).await?;
+                (probe, FeedPosition::default(), Some(refusal))
             }
-        }
+            Err(error) => return Err(error.into()),
+        };
+        let barrier = AwaitedBarrier { number, position: probe.snapshot.position(), behind, refusal };
         let snapshot = probe.snapshot.clone();
         if self.context.ask(stream.checks.catalog.is_due_at(&mut stream.control, probe)).await? {
             self.refresh_groups(stream, Scope::AllGroups).await?;
@@ -72,17 +74,31 @@ impl Follower {
 
 /// Flushes the log, if the role may.
 pub(super) async fn flush(control: &mut PgConnection) -> Result<(), SessionError> {
-    match ask(control, "SELECT ''::text").await {
+    match sqlx::query(AssertSqlSafe(format!("SELECT {FLUSH} {END_OF_LOG}")))
+        .execute(control)
+        .await
+        .map_err(session_error)
+    {
         Ok(_) | Err(SessionError::Statement { .. }) => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-/// Also runs the catalog's query `others`, which saves a round trip.
-async fn ask(control: &mut PgConnection, others: &str) -> Result<(Snapshot, FeedPosition, String), SessionError> {
-    let query = sqlx::query(AssertSqlSafe(END_OF_LOG.replace("{others}", others)));
-    let row = query.fetch_one(control).await.map_err(session_error)?;
-    let position: &str = row.try_get(1).map_err(session_error)?;
-    let no_position = |_| SessionError::unfit(format!("`{position}` is no position in the log"), "");
-    Ok((snapshot_with_own(&row)?, position.parse().map_err(no_position)?, row.try_get(2).map_err(session_error)?))
+/// Also returns the position that the stream must reach.
+async fn probe_and_flush(stream: &mut Stream) -> Result<(CatalogProbe, FeedPosition), SessionError> {
+    let (catalog, synced) = (&mut stream.checks.catalog, stream.synced.as_ref());
+    let others = catalog.others_query(&mut stream.control).await?;
+    let more = format!(
+        ", inserted::text, CASE WHEN {HAS_COMMITS} THEN ({others}) END, CASE WHEN {HAS_COMMITS} THEN {FLUSH} END {END_OF_LOG}"
+    );
+    let query = sqlx::query(catalog.probe_query(&more)).bind(synced.map(|synced| synced.printed()).unwrap_or_default());
+    let row = query.fetch_one(&mut stream.control).await.map_err(session_error)?;
+    let mut probe = catalog.read_probe(&row, true)?;
+    probe.others = row.try_get(row.len() - 2).map_err(session_error)?;
+    let is_covered = synced.is_some_and(|synced| synced.covers(&probe.snapshot));
+    let inserted: &str = row.try_get(row.len() - 3).map_err(session_error)?;
+    let no_position = |_| SessionError::unfit(format!("`{inserted}` is no position in the log"), "");
+    let behind = if is_covered { FeedPosition::default() } else { inserted.parse().map_err(no_position)? };
+    stream.synced = Some(snapshot_with_own(&row)?);
+    Ok((probe, behind))
 }

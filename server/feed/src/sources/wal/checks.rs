@@ -52,6 +52,8 @@ pub(super) struct Checks {
     read: Option<FeedPosition>,
     at: Instant,
     has_writers: bool,
+    /// True if `REPLICA IDENTITY FULL` has begun to pay for a table.
+    pub(super) needs_old_rows: bool,
     /// The number of checks in a row at which the server had log that it did not send.
     withheld: u32,
     /// The end of the last [`Follower::renew_stream`], and its duration.
@@ -61,7 +63,16 @@ pub(super) struct Checks {
 impl Checks {
     pub(super) fn new(catalog: &CatalogSnapshot, watched: Watched, context: &FeedContext) -> Checks {
         let (catalog, at) = (CatalogWatch::new(catalog, context), Instant::now());
-        Checks { catalog, watched, read: None, at, has_writers: false, withheld: 0, advanced: (at, Duration::ZERO) }
+        Checks {
+            catalog,
+            watched,
+            read: None,
+            at,
+            has_writers: false,
+            needs_old_rows: false,
+            withheld: 0,
+            advanced: (at, Duration::ZERO),
+        }
     }
 
     pub(super) fn clock_lag(&self) -> Duration {
@@ -99,7 +110,7 @@ impl Follower {
         stream.transactions.set_recent_xid(snapshot.xmax());
         self.check_catalog(stream, &snapshot).await?;
         // A new slot changes no catalog row, but decides which tables may have `FULL`.
-        if stream.checks.watched.other_readers != other_readers {
+        if std::mem::take(&mut stream.checks.needs_old_rows) || stream.checks.watched.other_readers != other_readers {
             self.refresh_groups(stream, Scope::AllGroups).await?;
         }
         if let Some(gap) = OpenTransactions::advance(&mut self.open_transactions, snapshot) {

@@ -149,6 +149,7 @@ impl Follower {
                 }
                 received = stream.session.receive(), if stream.pending.is_none() => {
                     self.take(received?, stream).await?;
+                    stream.checks.needs_old_rows |= self.context.identities.note_updates(stream.transactions.take_updated().into_iter());
                     if stream.transactions.take_alteration() {
                         watching.reset_immediately();
                     }

@@ -1,6 +1,6 @@
 //! Collects the changes of each transaction from the stream's messages.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -38,6 +38,8 @@ pub(crate) struct Transactions {
     logged: LogOnce,
     /// True if the stream has described a known table in another way.
     has_altered_table: bool,
+    /// The tables whose rows were updated or deleted since [`Self::take_updated`].
+    updated: BTreeSet<u32>,
 }
 
 struct Table {
@@ -88,6 +90,7 @@ impl Transactions {
             gathered: Gathered::default(),
             logged: LogOnce::default(),
             has_altered_table: false,
+            updated: BTreeSet::new(),
         }
     }
 
@@ -107,6 +110,11 @@ impl Transactions {
     /// True once for each transaction that has shown an altered table, after its end.
     pub(crate) fn take_alteration(&mut self) -> bool {
         !self.is_open() && std::mem::take(&mut self.has_altered_table)
+    }
+
+    /// After a transaction's end, the tables whose rows it has updated or deleted.
+    pub(crate) fn take_updated(&mut self) -> BTreeSet<u32> {
+        if self.is_open() { BTreeSet::new() } else { std::mem::take(&mut self.updated) }
     }
 
     /// True if the stream must be restarted because of the number of tables.
@@ -175,6 +183,7 @@ impl Transactions {
         count(&self.health.counters.rows);
         let table = self.tables.get(&oid).ok_or(Unreadable::Undescribed)?;
         let mapped = table.bound.change(change, &mut self.gathered)?;
+        self.updated.extend((!matches!(change, RowChange::Insert { .. })).then_some(oid));
         add(&self.health.counters.null_keys, mapped.null_keys);
         add(&self.health.counters.untold_keys, mapped.untold_keys);
         if mapped.untold_keys > 0 && self.logged.is_new("untold", &table.relation) {

@@ -102,7 +102,7 @@ impl Followed {
     }
 
     fn refusal(&self, name: &str) -> Option<String> {
-        self.feed.status().refused_queries.into_iter().find(|(group, _)| group == name).map(|(_, reason)| reason)
+        self.feed.status().refused_queries.into_iter().find(|it| it.group == name).map(|it| it.reason)
     }
 }
 

@@ -24,10 +24,11 @@ fn print(queries: &[ListedQuery], shows_all: bool, out: &mut impl Write) -> io::
     let (hits, saved_ms) = queries.iter().fold((0, 0), |(hits, ms), query| (hits + query.hits, ms + query.saved_ms));
     writeln!(
         out,
-        "{} of {} queries are cached; {hits} hits have saved the database {:.1} s",
+        "{} of {} queries are cached; {hits} hits have {} the database {:.1} s, including Forebay's own work",
         cached.len(),
         queries.len(),
-        seconds(saved_ms)
+        if saved_ms < 0 { "cost" } else { "saved" },
+        seconds(saved_ms).abs()
     )?;
     let most = if shows_all { usize::MAX } else { QUERIES_SHOWN };
     let text = |query: &ListedQuery| if shows_all { one_line(&query.sql) } else { shortened(&one_line(&query.sql)) };
@@ -49,7 +50,7 @@ fn print(queries: &[ListedQuery], shows_all: bool, out: &mut impl Write) -> io::
     }
 }
 
-fn seconds(millis: u64) -> f64 {
+fn seconds(millis: i64) -> f64 {
     millis as f64 / 1000.0
 }
 

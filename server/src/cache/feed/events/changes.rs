@@ -185,7 +185,10 @@ impl EventHandler {
         let (counts, Some(lookups)) = (&self.driver.cache.freshness.counts, lookups) else {
             return AffectedKeys::All;
         };
-        let found = lookups.find(lookup, rows, &counts.reverse_queries).await;
+        let (found, took) = lookups.find(lookup, rows, &counts.reverse_queries).await;
+        if is_untrusted {
+            self.driver.cache.count_reverse_query(&lookup.naming.group, took);
+        }
         if found == AffectedKeys::All {
             counts.failed_lookups.fetch_add(1, Relaxed);
             if is_untrusted && began.elapsed() >= SLOW_LOOKUP && !lookups.was_hindered(lookup) {

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_feed::BarrierError;
-use forebay_origin::{Feed, GroupConfig, Groups, WriteStrategy};
+use forebay_origin::{Feed, GroupConfig, Groups, ServerId, WriteStrategy};
 use futures_util::future::join;
 
 use super::{RETRY_PAUSE, Scope, SyncError};
@@ -18,7 +18,11 @@ use crate::cache::freshness::epoch;
 /// # Errors
 /// [`SyncError::NoLeader`] if this node is not the feed leader. Errors that follow from the groups
 /// come first, so that any member can report them.
-pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<Option<u64>, SyncError> {
+pub(super) async fn wait_as_leader(
+    cache: &Cache,
+    scope: Scope,
+    server: Option<&ServerId>,
+) -> Result<Option<u64>, SyncError> {
     await_agreed_groups(cache).await?;
     if cache.queries.are_lacking() {
         return Err(SyncError::NoLeader);
@@ -49,8 +53,8 @@ pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<Option
     let position = AtomicU64::new(u64::MAX);
     let barrier = async |feed| match (user_of(feed), scope) {
         (None, _) => Ok(()),
-        (Some(_), Scope::AllFeeds | Scope::Ports) => await_or_suspend(cache, feed, &position).await,
-        (Some(_), Scope::Only(_)) => await_barriers(cache, feed, &position).await,
+        (Some(_), Scope::AllFeeds | Scope::Ports) => await_or_suspend(cache, feed, server, &position).await,
+        (Some(_), Scope::Only(_)) => await_barriers(cache, feed, server, &position).await,
     };
     match join(barrier(Feed::Wal), barrier(Feed::Notify)).await {
         // This error says that the commits have taken effect in all other groups.
@@ -80,10 +84,15 @@ async fn await_agreed_groups(cache: &Cache) -> Result<(), SyncError> {
 }
 
 /// As [`await_barriers`], but has broken groups suspended instead of failing for them.
-async fn await_or_suspend(cache: &Cache, feed: Feed, position: &AtomicU64) -> Result<(), SyncError> {
+async fn await_or_suspend(
+    cache: &Cache,
+    feed: Feed,
+    server: Option<&ServerId>,
+    position: &AtomicU64,
+) -> Result<(), SyncError> {
     loop {
         let before = suspended(cache);
-        let outcome = await_barriers(cache, feed, position).await;
+        let outcome = await_barriers(cache, feed, server, position).await;
         let groups: BTreeSet<String> = match (&outcome, &cache.origin) {
             (Err(SyncError::Unfollowed { groups, .. }), _) => groups.iter().cloned().collect(),
             // The next attempt needs no barrier of this feed for them.
@@ -120,7 +129,7 @@ fn has_lost_queries(cache: &Cache, groups: &Groups, feed: Feed) -> bool {
     }
     let refused = cache.freshness.view_of(feed).map(|view| view.status().refused_queries).unwrap_or_default();
     let mut answered = groups.learned().filter(|(_, rules)| rules.is_covered());
-    answered.all(|(_, rules)| refused.iter().any(|(name, _)| *name == rules.group.name))
+    answered.all(|(_, rules)| refused.iter().any(|it| it.group == rules.group.name))
 }
 
 fn suspended(cache: &Cache) -> BTreeSet<String> {
@@ -150,11 +159,16 @@ pub(crate) fn suspendable(cache: &Cache, feed: Feed) -> BTreeSet<String> {
 /// next barrier covers that commit. Its own reverse query has fewer joins, so the repetitions end.
 ///
 /// It lowers `position` to that of its first barrier.
-async fn await_barriers(cache: &Cache, feed: Feed, position: &AtomicU64) -> Result<(), SyncError> {
+async fn await_barriers(
+    cache: &Cache,
+    feed: Feed,
+    server: Option<&ServerId>,
+    position: &AtomicU64,
+) -> Result<(), SyncError> {
     let (counts, mut repetitions) = (&cache.freshness.counts, 0);
     loop {
         let before = counts.lookups.load(Relaxed);
-        let outcome = await_barrier(cache, feed).await;
+        let outcome = await_barrier(cache, feed, server).await;
         let is_passed = matches!(outcome, Ok(()) | Err(SyncError::Unfollowed { .. }));
         if is_passed {
             position.fetch_min(cache.freshness.view_of(feed).map_or(0, |view| view.position()), Relaxed);
@@ -166,7 +180,7 @@ async fn await_barriers(cache: &Cache, feed: Feed, position: &AtomicU64) -> Resu
     }
 }
 
-async fn await_barrier(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
+async fn await_barrier(cache: &Cache, feed: Feed, server: Option<&ServerId>) -> Result<(), SyncError> {
     let view = loop {
         match cache.freshness.view_of(feed) {
             Some(view) => break view,
@@ -177,7 +191,7 @@ async fn await_barrier(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
             None => return Err(SyncError::NoLeader),
         }
     };
-    view.barrier().await.map_err(|error| match error {
+    view.barrier_at(server).await.map_err(|error| match error {
         BarrierError::Excluded { groups, reason } => SyncError::Unfollowed { groups, reason },
         BarrierError::Down(reason) if leads(cache) => SyncError::FeedDown { feed: feed.as_str().to_owned(), reason },
         BarrierError::Down(_) | BarrierError::Closed => SyncError::NoLeader,

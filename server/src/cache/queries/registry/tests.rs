@@ -25,7 +25,7 @@ impl Leader {
     }
 
     fn want(&mut self, sql: &str, repeats: u64) -> Vec<Refusal> {
-        let candidate = Candidate { sql: sql.to_owned(), repeats, refusal: None };
+        let candidate = Candidate { sql: sql.to_owned(), repeats, refusal: None, cost_us: None };
         self.registry.add_candidates(vec![(QueryDigest::of(sql), candidate)], ROOM, self.now)
     }
 
@@ -181,7 +181,7 @@ fn a_flood_of_texts_displaces_no_learned_query_and_no_refusal() {
     leader.want("refused", 2);
     leader.registry.refuse(QueryDigest::of("refused"), "no", leader.now);
     let flood = (0..5000).map(|number| number.to_string());
-    let flood = flood.map(|sql| (QueryDigest::of(&sql), Candidate { sql, repeats: 1, refusal: None }));
+    let flood = flood.map(|sql| (QueryDigest::of(&sql), Candidate { sql, repeats: 1, refusal: None, cost_us: None }));
     leader.registry.add_candidates(flood.collect(), ROOM, leader.now);
     assert!(leader.registry.entries.len() <= 1 + ROOM.bytes / BYTES_BESIDE_TEXT);
     assert_eq!((leader.registry.learned().count(), leader.want("refused", 2).len()), (1, 1));
@@ -197,4 +197,28 @@ fn the_list_has_the_saved_time_or_the_reason() {
     let lines = Vec::from_iter(listed.iter().map(|it| (&*it.sql, it.hits, it.saved_ms, it.reason.as_deref())));
     let waits = Some("it waits for its turn to be learned");
     assert_eq!(lines, [("cached", 100, 50, None), ("once", 0, 0, Some(NO_REPEATS)), ("wanted", 0, 0, waits)]);
+}
+
+#[test]
+fn the_saved_time_is_that_of_the_hits_without_forebays_own_work() {
+    let mut leader = Leader::with(&["a", "b"]);
+    let measured = Candidate { sql: "a".to_owned(), repeats: 1, refusal: None, cost_us: Some(2_000) };
+    leader.registry.add_candidates(vec![(QueryDigest::of("a"), measured)], ROOM, leader.now);
+    leader.read("a", &Usage { reverse_us: 30_000, ..reads(110, 10) });
+    // The first load also opens a connection, and plans the query.
+    leader.read("b", &Usage { load_us: 900_000, ..reads(1, 1) });
+    leader.read("b", &reads(110, 10));
+    leader.registry.add_shared_work(Duration::from_millis(140));
+    let saved = Vec::from_iter(leader.registry.list(ROOM, leader.now).iter().map(|it| it.saved_ms));
+    assert_eq!(saved, [200 - 30 - 70, 50 - 70]);
+}
+
+#[test]
+fn a_query_leaves_if_its_reverse_queries_cost_more_than_its_hits_save() {
+    let mut leader = Leader::with(&["rare", "busy"]);
+    for _ in 0..POOR_WINDOWS {
+        leader.read("rare", &Usage { reverse_us: REVERSE_US_OF_WINDOW, ..reads(50, 1) });
+        leader.read("busy", &Usage { reverse_us: REVERSE_US_OF_WINDOW, ..reads(5_000, 1) });
+    }
+    assert_eq!(leader.leaving(), ["rare"]);
 }

@@ -151,6 +151,7 @@ impl Inner {
         let has_seen_all =
             self.has_seen_all(&group_now, flight, key.slot(), LoadFacts { loaded, began: answered.began }, fits);
         let rules = fill::rules(&self.node.cache, &group_now, loaded.value.is_some(), answered.began.elapsed(), now)
+            .while_exact(&group_now, loaded.value.as_ref(), answered.began.elapsed())
             .kept_if(room && fits);
         let is_other_spelling = self.is_other_spelling(&group_now, flight, loaded);
         let was_missing = keyspace.presence(key) == Presence::Missing;

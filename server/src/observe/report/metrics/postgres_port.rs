@@ -18,6 +18,7 @@ pub(super) fn collect(counters: &PortCounters, families: &mut Families) {
         late_reads,
         unconfirmed_commits,
         has_cache,
+        ..
     } = counters;
     for (name, help, gauge) in [
         ("forebay_port_connections", "Open connections at the Postgres port.", connections),

@@ -29,6 +29,7 @@ impl<'t> Walk<'t> {
             return None;
         }
         self.note_functions(call);
+        self.lenient_call = None;
         let (function, result) = (function?, schema.spelling(call.number("funcresulttype")));
         // The planner adds the omitted arguments, and even those of an immutable function can read tables.
         // Defaults that call their own function fail the walk by their depth.
@@ -39,9 +40,10 @@ impl<'t> Walk<'t> {
         }
         match (function.builtin(), &arguments[..]) {
             (Some("string_to_array"), [text, separator]) => text.split(separator),
+            (Some("current_setting"), _) => self.input_of(call),
             (Some("unnest"), [list]) => Some(list.clone().element()),
             // Such a function could find other functions by the profile's search path.
-            (None, _) if self.has_profile && !function.is_compiled => None,
+            (None, _) if self.profile.is_some() && !function.is_compiled => None,
             (_, [argument]) => Some(argument.clone().call(function, result, collation)),
             _ => None,
         }

@@ -68,6 +68,9 @@ impl<'t> Walk<'t> {
     }
 
     fn require_operation(&mut self, operation: &'t Tree, narrowed: &Narrowed) -> IsPossible {
+        if operation.kind() == "OPEXPR" {
+            self.note_leniency(operation);
+        }
         let [left, right] = [0, 1].map(|side| self.operand(&operation.get("args").items()[side]));
         self.compare(operation, [&left, &right], narrowed)
     }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::{Narrowed, Walk};
 use crate::catalog::derived::facts::{Fact, Facts};
+use crate::catalog::derived::schema::Policy;
 use crate::catalog::derived::tree::Tree;
 
 /// The values of `subLinkType`.
@@ -55,6 +56,15 @@ impl<'t> Walk<'t> {
             }
             let more = facts.about(|usage| kept.contains(&usage)).certain;
             self.outer_joins.push(OuterJoin { is_full: is_kept == [true; 2], nullable, more });
+        }
+    }
+
+    /// A row of the use passes one of the permissive policies, and all restrictive ones.
+    pub(super) fn require_policies(&mut self, permissive: &[&'t Policy], restrictive: &[&'t Policy], usage: usize) {
+        let narrowed = Narrowed(Vec::from_iter(Some(usage..usize::MAX)));
+        self.one_of(permissive.len(), |walk, at| walk.require(&permissive[at].condition, &narrowed));
+        for policy in restrictive {
+            self.require(&policy.condition, &narrowed);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use forebay_origin::internals::{Spelling, is_relative_time, is_result_setting};
 
+use super::session::SessionUse;
 use super::{Source, Walk};
 use crate::catalog::derived::constant;
 use crate::catalog::derived::function::FUNCTION_FIELDS;
@@ -12,6 +13,9 @@ use crate::catalog::derived::types::Type;
 /// The values of `op` in a `SQLVALUEFUNCTION` for roles, the database and the schema. The lower
 /// ones are times.
 const VALUES_OF_LOGIN: std::ops::RangeInclusive<u32> = 9..=14;
+
+/// Those of them for `current_role`, `current_user` and `user`.
+const VALUES_OF_ROLE: std::ops::RangeInclusive<u32> = 9..=11;
 
 /// The oids of the integers, `numeric`, `date`, `time`, `timestamp` and `timestamptz`.
 const TYPES_WITHOUT_WORDS: [u32; 8] = [20, 21, 23, 1700, 1082, 1083, 1114, 1184];
@@ -30,7 +34,9 @@ impl<'t> Walk<'t> {
         }
         match kind {
             "SQLVALUEFUNCTION" if node.number("op").is_some_and(|op| VALUES_OF_LOGIN.contains(&op)) => {
-                self.found.of_session.insert("the current role or schema".to_owned());
+                let is_role = node.number("op").is_some_and(|op| VALUES_OF_ROLE.contains(&op));
+                let how = if is_role { SessionUse::Role } else { SessionUse::Other };
+                self.note_session("the current role or schema".to_owned(), how);
             }
             "SQLVALUEFUNCTION" => {
                 self.found.reads_clock = true;
@@ -80,12 +86,14 @@ impl<'t> Walk<'t> {
                     .is_some_and(|it| is_result_setting(&it));
             self.found.reads_clock |=
                 function.builtin().is_some_and(|name| safe::reads_clock(name, function.arguments));
-            let list = match function.dependence {
-                Dependence::Nothing => continue,
-                Dependence::Lock | Dependence::Login if !names_other_setting => &mut self.found.of_session,
-                _ => &mut self.found.blind_spots,
-            };
-            list.insert(format!("the function {}()", function.name));
+            let cause = || format!("the function {}()", function.name);
+            match function.dependence {
+                Dependence::Nothing => {}
+                Dependence::Lock | Dependence::Login if !names_other_setting => {
+                    self.note_session(cause(), self.session_use(function.builtin(), node));
+                }
+                _ => drop(self.found.blind_spots.insert(cause())),
+            }
         }
     }
 
@@ -154,7 +162,7 @@ impl<'t> Walk<'t> {
         }
     }
 
-    fn text_of(&self, node: &Tree) -> Option<String> {
+    pub(super) fn text_of(&self, node: &Tree) -> Option<String> {
         let is_readable = self.reads_constants && node.kind() == "CONST";
         is_readable.then(|| constant::read(node, self.schema))?.constant(Spelling::Printed).cloned()
     }

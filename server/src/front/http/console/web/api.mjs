@@ -52,8 +52,10 @@
  *
  * @typedef {{digest: string, sql: string, hits: number, misses: number, saved_ms: number, reason: string | null}} Query
  * @typedef {{rules: string[], advice: string[]}} QueryDetails
+ * @typedef {{host: string, is_sidecar: boolean, connections: number, hits: number, local_hits: number,
+ *   local_bytes: number, relayed: number, bypasses: [string, number][]}} Port
  * @typedef {{cached: Query[], uncached: Query[], omitted: number, chosen: Query | null,
- *   details: QueryDetails | null}} Queries
+ *   details: QueryDetails | null, ports: Port[]}} Queries
  *
  * @typedef {{overview: Overview, groups: Groups, key: Key, keys: Page, changes: Changes, cluster: Cluster,
  *   trouble: Trouble, queries: Queries}} Responses

@@ -1,9 +1,9 @@
 // The queries that applications send: what the cached ones save, and why the others are not cached.
 
-/** @import {Queries, Query, QueryDetails} from "./api.mjs" */
+/** @import {Port, Queries, Query, QueryDetails} from "./api.mjs" */
 import { get } from "./api.mjs";
 import { h } from "./dom.mjs";
-import { count, duration, hitRatio, percent, plural, sentence } from "./format.mjs";
+import { count, duration, hitRatio, percent, plural, sentence, size } from "./format.mjs";
 import { addressWith, bar, card, facts, link, note, prose, queryLink, table } from "./parts.mjs";
 import { sql } from "./value.mjs";
 
@@ -24,7 +24,7 @@ export async function queries(query) {
 }
 
 /** @param {Queries} data */
-function draw({ cached, uncached, omitted, chosen, details }) {
+function draw({ cached, uncached, omitted, chosen, details, ports }) {
   /** @type {Record<string, (query: Query) => Element>} */
   const names = { Name: ({ digest }) => queryLink(digest), Query: shortened };
   return [
@@ -35,14 +35,32 @@ function draw({ cached, uncached, omitted, chosen, details }) {
         ...names,
         "#Hits": (query) => `≈ ${count(query.hits)}`,
         "#Hit ratio": (query) => bar(ratio(query), percent(ratio(query))),
-        "#Time saved": (query) => `≈ ${duration(query.saved_ms * 1000)}`,
+        "#Time saved": ({ saved_ms }) => `≈ ${saved_ms < 0 ? "−" : ""}${duration(Math.abs(saved_ms) * 1000)}`,
       }),
-      cached.length > 0 && note("Each hit saves the database the average time of a load."),
+      cached.length > 0 && note("The time that hits have saved the database, without Forebay's own work there."),
     ),
+    ports.length > 0 && portsInUse(ports),
     uncached.length > 0 &&
       card("Not cached", table(uncached, "", { ...names, Reason: (query) => sentence(query.reason ?? "") })),
     omitted > 0 && note(h("code", "forebay queries --all"), ` lists ${plural(omitted, "more query", "more queries")}.`),
   ];
+}
+
+/** @param {Port[]} ports */
+function portsInUse(ports) {
+  return card(
+    "Sidecars and ports",
+    table(ports, "", {
+      Host: (port) => `${port.host} (${port.is_sidecar ? "sidecar" : "node"})`,
+      "#Connections": (port) => count(port.connections),
+      "#Hits": (port) => count(port.hits),
+      "#Local hits": (port) => (port.is_sidecar ? count(port.local_hits) : ""),
+      "#Local copies": (port) => (port.is_sidecar ? size(port.local_bytes) : ""),
+      "#Relayed": (port) => count(port.relayed),
+      "Why Postgres has answered": (port) => port.bypasses.map(([why, times]) => h("div", `${count(times)} × ${why}`)),
+    }),
+    note("The numbers are those since each start. A port leaves the list after a minute without a statement."),
+  );
 }
 
 /** @param {Query} query */
