@@ -41,6 +41,10 @@ const WAIT_PER_UNFINISHED: u32 = 5;
 /// A busy database multiplies the delay by this factor, unless a group has a problem.
 const WAITS_IF_BUSY: u32 = 6;
 
+/// The factor if all groups are learned queries, which get no advice. A small application's own queries
+/// would otherwise cost Postgres less than the catalog snapshots.
+const WAITS_WITHOUT_ADVICE: u32 = 30;
+
 /// A text that changes with the catalog rows of the objects with the oids `$1` or the names `$2`.
 /// The query uses indexes, so its time does not depend on the number of other objects. `$3` has the
 /// roles of the profiles, and `$4` their [later schemas](Definitions::later_schemas).
@@ -315,6 +319,8 @@ impl CatalogWatch {
             None => self.usual_wait.max(took * WAIT_PER_CATALOG_READ),
         };
         let may_wait = !self.is_unfinished && !self.has_diagnostics;
+        let is_learned = !catalog.kinds.is_empty() && catalog.kinds.values().all(|kind| !kind.is_declared());
+        let wait = if may_wait && is_learned { wait * WAITS_WITHOUT_ADVICE } else { wait };
         self.next = Instant::now() + wait;
         self.next_if_busy = Instant::now() + if may_wait { wait * WAITS_IF_BUSY } else { wait };
     }

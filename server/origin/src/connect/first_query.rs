@@ -31,15 +31,15 @@ const TEMPLATE: &str = "
             AND pg_catalog.starts_with(setconfig[place], 'default_transaction_read_only='))";
 
 /// The process id, and everything on which the other columns of [`FIRST_QUERY`] depend: the server, its
-/// configuration files, and its commits. A new session needs far fewer pages of the catalog for it.
+/// configuration files, and the defaults of roles. A new session needs far fewer pages of the catalog for it.
 const VERSIONS: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_postmaster_start_time(), pg_catalog.pg_is_in_recovery(), \
-    pg_catalog.current_database(), pg_catalog.pg_conf_load_time(), pg_catalog.pg_current_snapshot()";
+    pg_catalog.current_database(), pg_catalog.pg_conf_load_time(), ARRAY(SELECT xmin FROM pg_catalog.pg_db_role_setting)";
 
 /// The results of [`VERSIONS`], without the process id, and of [`FIRST_QUERY`] in the last probe.
 #[derive(Debug, Default)]
 pub(super) struct LastProbe(Mutex<(Vec<String>, Vec<String>)>);
 
-/// The row of [`FIRST_QUERY`]. A probe of an idle server takes it from the last probe.
+/// The row of [`FIRST_QUERY`]. A probe takes it from the last probe if [`VERSIONS`] shows no change.
 pub(super) async fn row(wire: &mut Wire, last_probe: Option<&LastProbe>) -> Result<Vec<String>, SessionError> {
     let Some(LastProbe(last)) = last_probe else { return wire.query(&FIRST_QUERY).await };
     let mut columns = wire.query(VERSIONS).await?.into_iter();

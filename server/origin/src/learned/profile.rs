@@ -46,17 +46,17 @@ impl Profile {
 
     /// A statement that applies the role and the settings until the end of its transaction. It returns no row.
     pub fn statement(&self) -> String {
-        // Some settings are costly to set: `timezone_abbreviations` reads a file.
-        let apply = |(name, value): (&String, &String)| {
-            let (name, value) = (literal(name), literal(value));
-            format!(
-                " OR CASE WHEN pg_catalog.current_setting({name}, true) OPERATOR(pg_catalog.=) {value} THEN false \
-                 ELSE pg_catalog.set_config({name}, {value}, true) IS NULL END"
-            )
-        };
         let role = "role".to_owned();
         let settings = self.settings.iter().chain(self.inputs.as_ref().map(|_| (&role, &self.role)));
-        format!("SELECT WHERE false{}", String::from_iter(settings.map(apply)))
+        let (names, values): (Vec<_>, Vec<_>) = settings.map(|(name, value)| (literal(name), literal(value))).unzip();
+        let [names, values] =
+            [names, values].map(|list| format!("pg_catalog.unnest(ARRAY[{}]::pg_catalog.text[])", list.join(", ")));
+        // Some settings are costly to set: `timezone_abbreviations` reads a file.
+        format!(
+            "SELECT FROM ROWS FROM ({names}, {values}) setting(name, value) \
+             WHERE CASE WHEN pg_catalog.current_setting(name, true) OPERATOR(pg_catalog.=) value THEN false \
+             ELSE pg_catalog.set_config(name, value, true) IS NULL END"
+        )
     }
 
     /// The format code of the column with this index.

@@ -130,7 +130,8 @@ impl PostgresSession {
 
     /// The rows of one of Forebay's own queries of the catalog.
     pub(crate) async fn own_rows(&mut self, sql: &str, arguments: &[Bytes]) -> Result<Vec<Vec<String>>, SessionError> {
-        let steps = [Step::RunOnce(USE_OWN_PATH, &[]), Step::RunOnce(sql, arguments)];
+        let [path, query] = [USE_OWN_PATH, sql].map(|sql| Statement::new(sql.to_owned()));
+        let steps = [Step::Run(&path, &[]), Step::Run(&query, arguments)];
         Ok(self.exchange(&steps).await?.pop().unwrap_or_default().rows)
     }
 

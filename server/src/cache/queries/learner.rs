@@ -33,7 +33,7 @@ const DISPLACEABLE_AFTER: Duration = Duration::from_secs(300);
 /// The limits while the node learns at first sight. A test suite has thousands of queries, and each
 /// admission takes longer the more of them stay.
 const EAGER_LIMITS: RegistryLimits =
-    RegistryLimits { queries: 128, bytes: MAX_BYTES, displaceable_after: Duration::from_secs(2) };
+    RegistryLimits { queries: 128, bytes: MAX_BYTES, on_trust: usize::MAX, displaceable_after: Duration::from_secs(2) };
 
 /// Learning keeps a session of the database busy for at most one part in this many of the time.
 const SHARE_OF_TIME: u32 = 10;
@@ -117,6 +117,7 @@ pub(super) fn room(cache: &Cache) -> RegistryLimits {
     RegistryLimits {
         queries: MAX_QUERIES.min(MAX_GROUPS.saturating_sub(declared)),
         bytes: budget::QUERIES.up_to(MAX_BYTES),
+        on_trust: QUERIES_OF_ROUND,
         displaceable_after: DISPLACEABLE_AFTER,
     }
 }

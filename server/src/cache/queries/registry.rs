@@ -1,7 +1,7 @@
 //! The feed leader's record of each query, and its decisions about which ones pay. Pure.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::groups::ListedQuery;
@@ -12,6 +12,14 @@ pub(super) const NO_REPEATS: &str = "its parameters do not repeat";
 
 /// A query is admitted when its keys have repeated this often.
 const LEAST_REPEATS: u64 = 2;
+
+/// Learning costs Postgres about this much CPU time for each query, and for each round. Beyond the first
+/// queries, the repeats must have cost as much, because many queries never repeat often enough to pay.
+const COST_OF_QUERY_US: u64 = 20_000;
+const COST_OF_ROUND_US: u64 = 100_000;
+
+/// A hit also saves the application a round trip, so each repeat counts for at least this long.
+const LEAST_COST_US: u64 = 500;
 
 /// A query is dropped after two poor windows in a row: fewer than one in this many reads hit, or its
 /// reverse queries cost more than the hits save. The first window can be poor because the cache is empty.
@@ -83,6 +91,8 @@ pub(super) struct Refusal {
 pub(super) struct RegistryLimits {
     pub(super) queries: usize,
     pub(super) bytes: usize,
+    /// This many queries are admitted whatever their repeats have cost.
+    pub(super) on_trust: usize,
     /// If another query needs its room, a query leaves after this time without a read.
     pub(super) displaceable_after: Duration,
 }
@@ -246,7 +256,7 @@ impl QueryRegistry {
 
     /// The texts of the learned queries that must leave.
     pub(super) fn leaving(&self, room: RegistryLimits, now: Instant) -> impl Iterator<Item = String> {
-        let is_full = self.wanted(now).next().is_some() && self.next(room, now).is_empty();
+        let is_full = !self.wanted(room, now).is_empty() && self.next(room, now).is_empty();
         let longest = if is_full { room.displaceable_after } else { UNUSED_FOR };
         let must_leave = move |entry: &&Entry| entry.is_out(now) || now - entry.used_at >= longest;
         self.learned().filter(must_leave).map(|entry| entry.sql.clone())
@@ -254,8 +264,7 @@ impl QueryRegistry {
 
     /// The queries that deserve a group and fit, the most wanted first.
     pub(super) fn next(&self, room: RegistryLimits, now: Instant) -> Vec<(QueryDigest, &str)> {
-        let mut wanted = Vec::from_iter(self.wanted(now));
-        wanted.sort_by_key(|(digest, entry)| (Reverse(entry.repeats), **digest));
+        let mut wanted = self.wanted(room, now);
         let (mut queries, mut bytes) =
             (self.learned().count(), self.learned().map(|entry| weight(&entry.sql)).sum::<usize>());
         wanted.retain(|(_, entry)| {
@@ -270,15 +279,18 @@ impl QueryRegistry {
 
     /// All queries, those that have saved the most time first.
     pub(super) fn list(&self, room: RegistryLimits, now: Instant) -> Vec<ListedQuery> {
-        let waits = match &self.obstacle {
+        let wanted = HashSet::<_>::from_iter(self.wanted(room, now).into_iter().map(|(digest, _)| digest));
+        let is_full = self.next(room, now).is_empty();
+        let waits = |digest| match &self.obstacle {
             Some(obstacle) => obstacle,
-            None if self.next(room, now).is_empty() => "there is no room for further queries",
+            None if !wanted.contains(digest) => "its repeats have cost the database less than learning it would",
+            None if is_full => "there is no room for further queries",
             None => "it waits for its turn to be learned",
         };
         let problem = self.feed_problem.as_ref().map(|problem| format!(": {problem}")).unwrap_or_default();
         let lacks = format!("the change feed does not follow it yet{problem}");
         let shown = self.entries.iter().filter(|(_, entry)| entry.inputs.is_none());
-        let mut listed = Vec::from_iter(shown.map(|(digest, entry)| entry.listed(*digest, waits, &lacks, now)));
+        let mut listed = Vec::from_iter(shown.map(|(digest, entry)| entry.listed(*digest, waits(digest), &lacks, now)));
         listed.sort_by(|one, other| (other.saved_ms, other.hits, &one.sql).cmp(&(one.saved_ms, one.hits, &other.sql)));
         listed
     }
@@ -287,8 +299,16 @@ impl QueryRegistry {
         self.entries.values().filter(|entry| entry.state != QueryState::Unknown)
     }
 
-    fn wanted(&self, now: Instant) -> impl Iterator<Item = (&QueryDigest, &Entry)> {
-        self.entries.iter().filter(move |(_, entry)| entry.repeats >= LEAST_REPEATS && entry.refusal_at(now).is_none())
+    /// The queries that deserve a group, the most wanted first.
+    fn wanted(&self, room: RegistryLimits, now: Instant) -> Vec<(&QueryDigest, &Entry)> {
+        let repeats = |(_, entry): &(_, &Entry)| entry.repeats >= LEAST_REPEATS && entry.refusal_at(now).is_none();
+        let mut wanted = Vec::from_iter(self.entries.iter().filter(repeats));
+        wanted.sort_by_key(|(digest, entry)| (Reverse((entry.worth_us(), entry.repeats)), **digest));
+        let paying = wanted.partition_point(|(_, entry)| entry.worth_us() >= COST_OF_QUERY_US);
+        let worth_us = wanted[..paying].iter().map(|(_, entry)| entry.worth_us()).fold(0, u64::saturating_add);
+        let on_trust = room.on_trust.saturating_sub(self.learned().count());
+        wanted.truncate(if worth_us >= COST_OF_ROUND_US { on_trust.max(paying) } else { on_trust });
+        wanted
     }
 
     /// Keeps the most wanted of the queries that are not learned, and of these the latest.
@@ -328,6 +348,13 @@ impl Entry {
             window,
             poor_windows: 0,
         }
+    }
+
+    /// The time that hits would have saved. Only a port knows the cost of a query. A query that was learned
+    /// before has paid for its admission, and a migration must not delay its return.
+    fn worth_us(&self) -> u64 {
+        let cost_us = self.cost_us.filter(|_| self.total.reads == 0 || self.refusals > 0);
+        cost_us.map_or(u64::MAX, |cost_us| self.repeats.saturating_mul(cost_us.max(LEAST_COST_US)))
     }
 
     fn refusal_at(&self, now: Instant) -> Option<&(String, Instant)> {

@@ -3,7 +3,7 @@ use forebay_origin::{Feed, LearnedQuery};
 use super::*;
 
 const ROOM: RegistryLimits =
-    RegistryLimits { queries: 2, bytes: 1 << 20, displaceable_after: Duration::from_secs(300) };
+    RegistryLimits { queries: 2, bytes: 1 << 20, on_trust: 2, displaceable_after: Duration::from_secs(300) };
 
 struct Leader {
     registry: QueryRegistry,
@@ -221,4 +221,20 @@ fn a_query_leaves_if_its_reverse_queries_cost_more_than_its_hits_save() {
         leader.read("busy", &Usage { reverse_us: REVERSE_US_OF_WINDOW, ..reads(5_000, 1) });
     }
     assert_eq!(leader.leaving(), ["rare"]);
+}
+
+#[test]
+fn further_queries_wait_until_their_repeats_have_cost_as_much_as_learning() {
+    let (mut leader, room) = (Leader::with(&["first", "second"]), RegistryLimits { queries: 10, ..ROOM });
+    let mut offer = |sql: &str, repeats, cost_us| {
+        let candidate = Candidate { sql: sql.to_owned(), repeats, refusal: None, cost_us: Some(cost_us) };
+        leader.registry.add_candidates(vec![(QueryDigest::of(sql), candidate)], room, leader.now);
+        Vec::from_iter(leader.registry.next(room, leader.now).into_iter().map(|(_, sql)| sql.to_owned()))
+    };
+    assert_eq!(offer("rare", 5, 100), [""; 0]);
+    assert_eq!(offer("frequent", 60, 100), [""; 0], "it would pay for itself, but not for a round");
+    assert_eq!(offer("expensive", 2, 40_000), ["expensive", "frequent"]);
+    let listed = leader.registry.list(room, leader.now);
+    let reason = listed.into_iter().find(|query| query.sql == "rare").and_then(|query| query.reason);
+    assert_eq!(reason.as_deref(), Some("its repeats have cost the database less than learning it would"));
 }
