@@ -5,6 +5,7 @@ mod collections;
 mod expiry;
 mod ledger;
 mod pool;
+mod queries;
 mod queues;
 mod registers;
 mod rows;
@@ -13,6 +14,7 @@ mod write_behind;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use forebay::base::guards::Guard;
 use forebay_redis_tests::checker::history::History;
@@ -40,6 +42,7 @@ pub(crate) enum Request {
     Row,
     Sync,
     WriteBehind,
+    Query,
 }
 
 impl Request {
@@ -65,6 +68,8 @@ pub(crate) struct Clients {
     fields: RefCell<Vec<(String, String)>>,
     /// For each row, the oldest version that a new read may return.
     floors: [Cell<Option<u64>>; ITEMS],
+    /// The time of the last commit that a sidecar has confirmed.
+    committed_at: Cell<Duration>,
 }
 
 impl Clients {
@@ -84,6 +89,7 @@ impl Clients {
             notes,
             fields,
             floors,
+            committed_at: Cell::default(),
         };
         let clients: &Clients = Box::leak(Box::new(clients));
         // The first connection to a node switches the guard off.
@@ -123,6 +129,7 @@ impl Clients {
         self.check_archive(faults).await;
         if self.world.plan.has_database {
             self.check_rows().await;
+            self.check_sidecars().await;
             self.check_write_behind(faults).await;
         }
         self.check_copies().await;
@@ -139,6 +146,7 @@ impl Clients {
             Request::Collection if rand::random_bool(0.3) => self.change_collection(node).await,
             Request::Ledger if rand::random_bool(0.3) => _ = self.post(node).await,
             Request::Queue if rand::random_bool(0.3) => self.use_queue(node).await,
+            Request::Query => self.use_sidecar().await,
             Request::Row => self.use_row(node).await,
             Request::Sync if rand::random_bool(0.2) => self.sync_and_read(node).await,
             Request::WriteBehind if rand::random_bool(0.5) => self.write_behind(node).await,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use forebay::app::config::Config;
 use forebay_origin::model::{ModelCommit, ModelReply, ModelRequest};
-use forebay_origin::{OriginConfig, Snapshot, Xid, parse_groups};
+use forebay_origin::{OriginConfig, QueriesConfig, Snapshot, Xid, parse_groups};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::time::sleep;
 use turmoil::net::{TcpListener, TcpStream};
@@ -65,7 +65,8 @@ type Cursor = Option<(u32, usize)>;
 pub(crate) fn configure(config: &mut Config, plan: &Plan) {
     let url = |port| format!("model://{HOST}:{port}");
     let replicas = Vec::from_iter([REPLICA, FAST_REPLICA].into_iter().take(plan.read_replicas).map(url));
-    config.origin = Some(OriginConfig { replicas, feed_down_ttl: LIMIT, ..OriginConfig::new(url(PRIMARY)) });
+    let queries = (plan.sidecars > 0).then(|| QueriesConfig { is_open: true, ..QueriesConfig::default() });
+    config.origin = Some(OriginConfig { replicas, queries, feed_down_ttl: LIMIT, ..OriginConfig::new(url(PRIMARY)) });
     config.groups = parse_groups(&groups(plan, 0), "groups.toml").expect("valid groups");
 }
 
@@ -142,6 +143,11 @@ impl Database {
         (self.replica_stalled_until, self.reachable_since) = (until, self.reachable_since.max(until));
     }
 
+    /// The name of the present primary.
+    pub(crate) fn primary(&self) -> String {
+        format!("primary {}", self.former.len())
+    }
+
     /// The value that a new query at the primary finds.
     pub(crate) fn present(&self, key: &str) -> Option<u64> {
         self.value(key, |xid| self.visible_at(xid) <= now())?.parse().ok()
@@ -175,7 +181,7 @@ impl Database {
         self.rows.get(key).filter(|_| !key.starts_with(CARD))?.iter().rfind(|(xid, _)| sees(*xid))?.1.clone()
     }
 
-    fn visible_at(&self, xid: u64) -> Duration {
+    pub(crate) fn visible_at(&self, xid: u64) -> Duration {
         self.log[xid as usize - 1].1
     }
 
@@ -270,7 +276,7 @@ async fn listen(world: &'static World, port: u16) -> turmoil::Result {
 async fn serve_session(world: &World, port: u16, stream: TcpStream) -> Option<()> {
     let (mut lines, mut cursor) = (BufReader::new(stream).lines(), None);
     let server = (port == PRIMARY).then(|| world.database.borrow().former.len());
-    let name = server.map(|server| format!("primary {server}")).unwrap_or_default();
+    let name = server.map(|_| world.database.borrow().primary()).unwrap_or_default();
     lines.get_mut().write_all((name + "\n").as_bytes()).await.ok()?;
     loop {
         let request = serde_json::from_str(&lines.next_line().await.ok()??).ok()?;

@@ -13,6 +13,7 @@ use tracing::info;
 use crate::disk::{FailingRead, Remains};
 use crate::machine::Machine;
 use crate::run::{DISK_LATENCY, REPORT, World};
+use crate::sidecar::Sidecar;
 use crate::system::{millis, now, one_of};
 use crate::{database, network, operator, trace};
 
@@ -55,6 +56,11 @@ pub(crate) enum Fault {
     Truncate,
     DatabaseCut,
     ChangedGroups,
+    PausedSidecar,
+    KilledSidecar,
+    TerminatedSidecar,
+    /// Packets between a sidecar and one node, or all, stop in one direction or in both.
+    SidecarCut,
 }
 
 impl Fault {
@@ -79,6 +85,8 @@ impl Fault {
         use Fault::*;
         [LaggingFeed, LaggingReplica, SlowQueries, DroppedSlot, Truncate, DatabaseCut, ChangedGroups]
     };
+    pub(crate) const OF_SIDECARS: [Fault; 4] =
+        [Fault::PausedSidecar, Fault::KilledSidecar, Fault::TerminatedSidecar, Fault::SidecarCut];
     /// The faults after which the memory of a node can be gone. A drain gives up a node that is
     /// down.
     pub(crate) const DESTRUCTIVE: [Fault; 9] = {
@@ -138,7 +146,10 @@ impl Faults {
 
     /// Begins a fault, if it is possible now.
     pub(crate) fn strike(&mut self, fault: Fault, machine: &'static Machine, length: Duration) {
-        if Fault::OF_DATABASE.contains(&fault) {
+        if Fault::OF_SIDECARS.contains(&fault) {
+            let sidecars = &self.world.sidecars;
+            return self.strike_sidecar(fault, &sidecars[rand::random_range(0..sidecars.len())], length);
+        } else if Fault::OF_DATABASE.contains(&fault) {
             self.strike_database(fault, machine, length);
         } else if self.strike_cluster(fault, machine, length).is_none() {
             return;
@@ -150,6 +161,27 @@ impl Faults {
             self.world.failures.borrow_mut().push(now()..now() + length);
         }
         self.injected.push(fault);
+        self.under_way.spawn_local(sleep(length));
+    }
+
+    pub(crate) fn strike_sidecar(&mut self, fault: Fault, sidecar: &Sidecar, length: Duration) {
+        match fault {
+            Fault::PausedSidecar => prolong(&sidecar.paused_until, length),
+            Fault::KilledSidecar => prolong(&sidecar.down_until, length),
+            Fault::TerminatedSidecar => sidecar.terminate(),
+            _ => {
+                let nodes = if rand::random() { self.world.members() } else { vec![self.world.any_member()] };
+                let directions = one_of(&[[true, true], [true, false], [false, true]]);
+                for node in nodes {
+                    let links = [(sidecar.name, node.name), (node.name, sidecar.name)].into_iter().zip(directions);
+                    for ((from, to), _) in links.filter(|(_, is_cut)| *is_cut) {
+                        self.world.links.borrow_mut().cut(from, to, length);
+                    }
+                }
+            }
+        }
+        info!("FAULT {fault:?} at {} for {length:?}", sidecar.name);
+        REPORT.with_borrow_mut(|report| report.faults += 1);
         self.under_way.spawn_local(sleep(length));
     }
 

@@ -1,7 +1,4 @@
 //! A machine with one node, and a supervisor that restarts it.
-//!
-//! turmoil cannot pause a host. So the node has a runtime of its own, which gets a tick after each
-//! of turmoil's unless it is paused.
 
 use std::cell::{Cell, RefCell};
 use std::ffi::OsString;
@@ -14,14 +11,14 @@ use forebay::app::start::app::App;
 use forebay::node::Node;
 use forebay_platform::SimulatedMachine;
 use futures_util::FutureExt;
-use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::task::{JoinHandle, LocalSet};
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::disk::{self, DiskFaults, Remains};
 use crate::plan::Plan;
-use crate::system::{self, TICK, now};
+use crate::process::Process;
+use crate::system::{self, now};
 use crate::{database, run, trace};
 
 /// The least time between the end of a process and the start of the next one.
@@ -42,15 +39,6 @@ pub(crate) struct Machine {
     crash: Cell<Option<Remains>>,
     process: RefCell<Option<Process>>,
     node: RefCell<Option<Node>>,
-}
-
-struct Process {
-    main: JoinHandle<()>,
-    terminating: CancellationToken,
-    /// The time that its runtime has missed during a pause.
-    missed: Duration,
-    local: LocalSet,
-    runtime: Runtime,
 }
 
 impl Machine {
@@ -85,7 +73,7 @@ impl Machine {
     /// Sends SIGTERM.
     pub(crate) fn terminate(&self) {
         if let Some(process) = &*self.process.borrow() {
-            process.terminating.cancel();
+            process.terminate();
         }
     }
 
@@ -109,8 +97,8 @@ impl Machine {
 
     fn tick_process(&'static self, plan: &Plan) {
         match &mut *self.process.borrow_mut() {
-            Some(process) if process.main.is_finished() => self.crash(Remains::Written, Duration::ZERO),
-            Some(process) if now() < self.paused_until.get() => process.missed += TICK,
+            Some(process) if process.has_exited() => self.crash(Remains::Written, Duration::ZERO),
+            Some(process) if now() < self.paused_until.get() => process.miss_tick(),
             Some(process) => process.tick(),
             // A node does not start on a full or failing disk, so its supervisor tries again later.
             place if !self.disk.refuses_writes() && self.starts_at.get().is_some_and(|at| at <= now()) => {
@@ -121,16 +109,12 @@ impl Machine {
     }
 
     fn start(&'static self, plan: &Plan) -> Process {
-        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
-        let (local, terminating) = (LocalSet::new(), CancellationToken::new());
-        let main = local.spawn_local(self.serve(config(self.name, plan), terminating.clone()));
-        Process { main, terminating, missed: Duration::ZERO, local, runtime }
+        Process::start(|terminating| self.serve(config(self.name, plan), terminating))
     }
 
     fn end(&self) {
-        if let Some(Process { local, runtime, .. }) = self.process.take() {
-            let _entered = runtime.enter();
-            drop((local, self.node.take()));
+        if let Some(process) = self.process.take() {
+            process.end(self.node.take());
         }
     }
 
@@ -153,18 +137,6 @@ impl Machine {
                 app.drain(config.grace, hurry).await;
             }
         }
-    }
-}
-
-impl Process {
-    fn tick(&mut self) {
-        let missed = std::mem::take(&mut self.missed);
-        self.local.block_on(&self.runtime, async {
-            if !missed.is_zero() {
-                tokio::time::advance(missed).await;
-            }
-            tokio::time::sleep(TICK).await;
-        });
     }
 }
 

@@ -20,9 +20,11 @@ mod mutations;
 mod network;
 mod operator;
 mod plan;
+mod process;
 mod promise;
 mod run;
 mod scenes;
+mod sidecar;
 mod system;
 mod trace;
 

@@ -9,6 +9,7 @@ use crate::plan::Plan;
 use crate::scenes::Scene;
 
 const STALE_ROW: &[&str] = &["a read of item"];
+const STALE_QUERY: &[&str] = &["a query of item"];
 const STALE_READ: &[&str] = &["a read of item", "not linearizable", "after its expiry"];
 const DIVERGED: &[&str] =
     &["copies of slot", "had diverged", "not linearizable", "has lost", "only a part", "a read of item"];
@@ -27,7 +28,7 @@ pub(crate) struct Mutation {
     symptoms: &'static [&'static str],
 }
 
-pub(crate) static MUTATIONS: [Mutation; 23] = [
+pub(crate) static MUTATIONS: [Mutation; 28] = [
     Mutation::new(Guard::Drop, &[Scene::ChangedRow], STALE_ROW, keeps_rows),
     Mutation::new(Guard::Changes, &[Scene::OvertakenLoad], STALE_ROW, keeps_rows),
     Mutation::new(Guard::Floor, &[Scene::ForgottenChange], STALE_ROW, |plan| {
@@ -83,6 +84,11 @@ pub(crate) static MUTATIONS: [Mutation; 23] = [
     Mutation::new(Guard::Batches, &[Scene::LastBatch], &["the last batch", "copies of slot"], |plan| {
         plan.copies > 2 && plan.min_acks == 1
     }),
+    Mutation::new(Guard::CommitWaits, &[Scene::QueryAfterCommit], STALE_QUERY, has_sidecars),
+    Mutation::new(Guard::Bypass, &[Scene::QueryAfterLateCommit], STALE_QUERY, sidecars_see_lag),
+    Mutation::new(Guard::Signs, &[Scene::QueryAfterSign], STALE_QUERY, sidecars_see_lag),
+    Mutation::new(Guard::Positions, &[Scene::QueryAfterLoad], STALE_QUERY, sidecars_see_lag),
+    Mutation::new(Guard::LocalCopies, &[Scene::QueryWhileCutOff], STALE_QUERY, has_sidecars),
 ];
 
 impl Mutation {
@@ -107,6 +113,14 @@ fn has(plan: &Plan, any_of: &[Fault]) -> bool {
 
 fn keeps_rows(plan: &Plan) -> bool {
     plan.has_database && plan.row_ttl == "1h"
+}
+
+fn has_sidecars(plan: &Plan) -> bool {
+    plan.sidecars > 0
+}
+
+fn sidecars_see_lag(plan: &Plan) -> bool {
+    has_sidecars(plan) && has(plan, &[LaggingFeed])
 }
 
 fn transacts(plan: &Plan) -> bool {

@@ -30,6 +30,7 @@ pub(crate) struct Plan {
     pub(crate) has_database: bool,
     pub(crate) read_replicas: usize,
     pub(crate) row_ttl: &'static str,
+    pub(crate) sidecars: usize,
     /// True if faults spare other nodes once `--min-acks` allows no further failure.
     pub(crate) is_careful: bool,
     pub(crate) faults: Vec<Fault>,
@@ -61,6 +62,11 @@ impl Plan {
             faults.extend(some_of(&Fault::OF_DATABASE));
             requests.extend([Request::Row; 2].into_iter().chain(some_of(&Request::OF_ROWS)));
         }
+        let sidecars = if has_database { one_of(&[0, 2, 3]) } else { 0 };
+        if sidecars > 0 {
+            faults.extend(some_of(&Fault::OF_SIDECARS));
+            requests.extend([Request::Query; 4]);
+        }
         Plan {
             nodes: one_of(&[3, 3, 3, 4, 5]),
             copies,
@@ -76,6 +82,7 @@ impl Plan {
             has_database,
             read_replicas: one_of(&[0, 0, 1, 2, 2]),
             row_ttl: one_of(&["1h", "1h", "100ms"]),
+            sidecars,
             is_careful: rand::random(),
             faults,
             pause: Duration::from_millis(one_of(&[500, 1500, 3000])),

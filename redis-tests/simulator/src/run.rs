@@ -20,6 +20,7 @@ use crate::network::{self, LATENCY, Links};
 use crate::plan::{NAMES, Plan};
 use crate::promise::Promise;
 use crate::scenes::Scene;
+use crate::sidecar::{self, Sidecar};
 use crate::system::{self, TICK, now, one_of};
 use crate::{operator, trace};
 
@@ -70,6 +71,7 @@ pub(crate) struct Report {
 pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) machines: Vec<Machine>,
+    pub(crate) sidecars: Vec<Sidecar>,
     pub(crate) links: RefCell<Links>,
     pub(crate) database: RefCell<Database>,
     pub(crate) promise: RefCell<Promise>,
@@ -135,9 +137,12 @@ fn simulate(plan: Plan, case: Case) {
     sim.set_message_latency_curve(2.0);
     let names = if plan.has_spares { &NAMES[..] } else { &NAMES[..=plan.nodes] };
     let machines = names.iter().map(|name| Machine::new(name, add_kernel(&mut sim, name))).collect();
+    let nodes = Vec::from_iter(NAMES[..plan.nodes].iter().map(|name| sim.lookup(*name)));
+    let names = sidecar::NAMES[..plan.sidecars].iter();
+    let sidecars = names.map(|name| Sidecar::new(name, add_kernel(&mut sim, name), nodes.clone())).collect();
     let (links, database, promise, clock_jumped_at, failures) = Default::default();
     let world: &World =
-        Box::leak(Box::new(World { plan, machines, links, database, promise, clock_jumped_at, failures }));
+        Box::leak(Box::new(World { plan, machines, sidecars, links, database, promise, clock_jumped_at, failures }));
     if world.plan.has_database {
         sim.client(database::HOST, database::serve(world));
     }
@@ -160,6 +165,9 @@ fn simulate(plan: Plan, case: Case) {
         system::advance_to(sim.elapsed());
         for machine in &world.machines {
             machine.tick(&world.plan);
+        }
+        for sidecar in &world.sidecars {
+            sidecar.tick();
         }
     }
 }

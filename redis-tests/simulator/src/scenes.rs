@@ -7,6 +7,7 @@ mod disks;
 mod fences;
 mod owners;
 mod read_leases;
+mod sidecars;
 mod stage;
 
 use std::time::Duration;
@@ -137,6 +138,18 @@ pub(crate) enum Scene {
     ReadAfterExpiry,
     /// A client reads a key with a TTL at a replica whose clock is ahead
     ReadOfLostEntry,
+    /// A client reads at one sidecar after a commit through another one, while the feed lags briefly
+    QueryAfterCommit,
+    /// The same while the feed lags for longer than a commit waits
+    QueryAfterLateCommit,
+    /// The same while the reader's sidecar does not hear from the nodes
+    QueryWhileCutOff,
+    /// A client reads a cached row after Postgres has shown it a later state
+    QueryAfterSign,
+    /// The same after a load has shown it a later state
+    QueryAfterLoad,
+    /// A sidecar with local copies is paused, killed and stopped, while commits go through another one
+    LostSidecar,
 }
 
 impl Scene {
@@ -194,6 +207,12 @@ impl Scene {
             | Scene::ReadAfterExpiry
             | Scene::ReadOfLostEntry => Plan { replica_reads: "always", ..keys },
             Scene::ReadAfterTruncate => Plan { replica_reads: "always", ..rows },
+            Scene::QueryAfterCommit
+            | Scene::QueryAfterLateCommit
+            | Scene::QueryWhileCutOff
+            | Scene::QueryAfterSign
+            | Scene::QueryAfterLoad
+            | Scene::LostSidecar => Plan { sidecars: 2, ..rows },
         }
     }
 
@@ -253,6 +272,12 @@ impl Scene {
             Scene::ReadAfterTruncate => stage().read_after_truncate(faults).await,
             Scene::ReadAfterExpiry => stage().read_after_expiry().await,
             Scene::ReadOfLostEntry => stage().read_of_a_lost_entry().await,
+            Scene::QueryAfterCommit => stage().query_after_commit(faults, SECOND / 5).await,
+            Scene::QueryAfterLateCommit => stage().query_after_commit(faults, 3 * SECOND).await,
+            Scene::QueryWhileCutOff => stage().query_while_cut_off().await,
+            Scene::QueryAfterSign => stage().query_after_sign(faults).await,
+            Scene::QueryAfterLoad => stage().query_after_load(faults).await,
+            Scene::LostSidecar => stage().lost_sidecar(faults).await,
         }
     }
 }

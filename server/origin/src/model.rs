@@ -1,6 +1,6 @@
 //! The connection to the simulator's model of Postgres, `model://HOST:PORT`. The model has a row
 //! for each key, transactions, snapshots and a commit log, but no SQL. Messages are lines of JSON.
-//! The first line of a session is the name of the primary, or empty at a replica.
+//! A learned query has one parameter, the key of its row. The first line of a session is the name of the primary, or empty at a replica.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,6 +17,7 @@ use crate::session::{MatchedKey, SessionError};
 use crate::snapshot::{Snapshot, Xid};
 use crate::write::plan::{Failure, PreparedWrite};
 use crate::write::{WriteError, Written};
+use crate::{DatabaseFacts, GroupConfig, QueryDigest, is_query_key};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ModelRequest {
@@ -101,12 +102,19 @@ impl ModelSession {
         Ok(self.ask(ModelRequest::Load { keys: Vec::new() }).await?.1)
     }
 
+    pub(crate) fn facts(&self) -> DatabaseFacts {
+        let identity = self.reached.as_ref().map(|reached| reached.server.to_string()).unwrap_or_default();
+        let (defaults, reloaded_at, clock, version, hazards) = Default::default();
+        DatabaseFacts { identity, defaults, reloaded_at, clock, version, hazards: Some(hazards) }
+    }
+
     pub(crate) async fn load(&mut self, keys: &[&MatchedKey], results: &mut Results<'_>) -> Result<(), SessionError> {
-        let keys = keys.iter().map(|matched| text(&matched.key)).collect();
-        let (reply, snapshot) = self.ask(ModelRequest::Load { keys }).await?;
+        let rows = keys.iter().map(|matched| row_of_query(&matched.key).unwrap_or_else(|| text(&matched.key)));
+        let (reply, snapshot) = self.ask(ModelRequest::Load { keys: rows.collect() }).await?;
         let snapshot = Some(Arc::new(snapshot));
-        for (result, value) in results.keys.iter_mut().zip(reply.values) {
-            let value = value.map(|text| Value::String(text.into()));
+        for ((result, value), matched) in results.keys.iter_mut().zip(reply.values).zip(keys) {
+            let shape = |row| if is_query_key(&matched.key) { Value::List(vec![row]) } else { Value::String(row) };
+            let value = value.map(Bytes::from).map(shape);
             *result = Ok(Found { value, snapshot: snapshot.clone(), ..Found::default() });
         }
         Ok(())
@@ -125,6 +133,16 @@ impl ModelSession {
         let xid = reply.commits.first().map(|commit| Xid(commit.xid));
         Ok(vec![Ok(Written { xid, snapshot: Some(Arc::new(snapshot)), rows: 1 }); writes.len()])
     }
+}
+
+/// The key of a learned query that reads this row.
+pub fn key_of_query(group: &GroupConfig, row: &str) -> Bytes {
+    [QueryDigest::of(&group.definition()).key_prefix(), format!("[{row:?}]").into()].concat().into()
+}
+
+fn row_of_query(key: &[u8]) -> Option<String> {
+    let [row] = serde_json::from_slice(key.strip_prefix(&*QueryDigest::of_key(key)?.key_prefix())?).ok()?;
+    row
 }
 
 fn text(bytes: &Bytes) -> String {

@@ -113,9 +113,15 @@ impl Freshness {
 }
 
 impl Shared {
+    /// False if a read that arrives now must go to Postgres.
+    #[inline]
+    pub(crate) async fn await_barrier(self: &Arc<Self>, switches: PortSwitches) -> bool {
+        self.is_current(switches) || Box::pin(self.await_signs(switches.learns_at_first_sight)).await
+    }
+
     /// True if the cache may answer a read that arrives now, without a barrier.
     #[inline]
-    pub(crate) fn is_current(self: &Arc<Self>, switches: PortSwitches) -> bool {
+    fn is_current(self: &Arc<Self>, switches: PortSwitches) -> bool {
         let freshness = &self.freshness;
         if !freshness.has_readers.load(Relaxed) {
             freshness.has_readers.store(true, Relaxed);
@@ -143,7 +149,7 @@ impl Shared {
     }
 
     /// Waits briefly for a barrier after the present signs. False if the read must go to Postgres.
-    pub(crate) async fn await_signs(self: &Arc<Self>, is_in_test: bool) -> bool {
+    async fn await_signs(self: &Arc<Self>, is_in_test: bool) -> bool {
         let (freshness, signs) = (&self.freshness, self.freshness.signs.load(SeqCst));
         let limit = if is_in_test { LONGEST_WAIT_IN_TESTS } else { LONGEST_WAIT };
         let deadline = self.request_barrier(signs) + limit;

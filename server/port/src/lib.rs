@@ -24,13 +24,16 @@
 //! | `migration` | lets the feed step aside for DDL |
 //! | `texts` | what all connections know about a read |
 //! | `cluster`, `freshness` | the requests to the cluster, and the barriers |
+//! | `results` | gets the result for a key |
 //! | `local` | a sidecar's copies of results, and their lease |
 //! | `clock` | the times of a read that compares a column with the clock; pure |
 //! | `status` | the counters, and the reasons why Postgres answers a read |
 //! | `moment` | a time that threads share |
+//! | `bare` | a port without clients, for the simulator |
 
 #![forbid(unsafe_code)]
 
+mod bare;
 mod cancel;
 mod clock;
 mod cluster;
@@ -43,6 +46,7 @@ mod login;
 mod message;
 mod migration;
 mod moment;
+mod results;
 mod session;
 mod statement;
 mod status;
@@ -53,6 +57,7 @@ use std::sync::Arc;
 use forebay_origin::Upstream;
 use tokio_rustls::TlsAcceptor;
 
+pub use bare::BarePort;
 pub use cluster::facts::{ClusterFacts, PortSwitches};
 pub use cluster::remote::{CacheUrl, Remote};
 pub use cluster::{COMMAND, Link, Pending, Urgency};

@@ -107,7 +107,7 @@ impl Stage {
     }
 
     /// Returns when the feed's present poll has ended.
-    async fn stall_feed(&self, faults: &mut Faults, length: Duration) {
+    pub(super) async fn stall_feed(&self, faults: &mut Faults, length: Duration) {
         faults.strike(Fault::LaggingFeed, self.owner, length);
         sleep(SECOND / 10).await;
     }

@@ -133,7 +133,10 @@ fn a_login_that_may_not_assume_the_role_names_the_grant() {
 
 #[test]
 fn random_queries_with_clocks_policies_and_tenants_equal_postgres() {
-    let stage = Stage::start(TenantWorld::ROLES);
+    // Postgres overestimates the rows of new tables, and would compile each query.
+    let database = Database::start_with(TenantWorld::ROLES, &[("wal_level", "logical"), ("jit", "off")]);
+    let stage = Stage::at(database, &["--queries"]);
+    stage.learn_at_first_sight();
     let sidecar = stage.sidecar();
     let [mut client, mut direct] = [sidecar.port.number, stage.database.port()].map(as_app);
     let (mut admin, mut compared) = (stage.port.connect(), 0);

@@ -277,6 +277,15 @@ impl FeedContext {
         self.derived.send_replace(self.announced.joined());
     }
 
+    /// Notes the rules of the learned queries that the feed covers.
+    pub(crate) fn cover_queries(&mut self, learned: DerivedGroups) {
+        self.learned = learned;
+        // A feed that starts may wait for its slot, and no barrier must wait for that.
+        if self.following_since.is_some() || self.learned.is_empty() {
+            self.announce_learned();
+        }
+    }
+
     fn announce_learned(&mut self) {
         if self.announced.learned != self.learned {
             self.announced.learned = self.learned.clone();
@@ -442,6 +451,7 @@ impl FeedContext {
         began: Instant,
         next_mark: &mut Instant,
         barrier: Option<u64>,
+        position: u64,
     ) -> Result<(), End> {
         if began >= *next_mark {
             self.send_mark(self.queue.room_for(0).await?, began);
@@ -449,7 +459,7 @@ impl FeedContext {
         }
         if let Some(number) = barrier {
             let room = self.queue.room_for(0).await?;
-            room.send(FeedEvent::Barrier(self.barriers.answer(number, 0, None)));
+            room.send(FeedEvent::Barrier(self.barriers.answer(number, position, None)));
         }
         Ok(())
     }
@@ -470,11 +480,7 @@ impl FeedContext {
 
     /// Shows in the feed's status which of its groups it does not cover.
     pub(crate) fn note_coverage(&mut self, groups: &[GroupConfig], feed: Feed, catalog: &CatalogSnapshot) {
-        self.learned = learned::covered(catalog);
-        // A feed that starts may wait for its slot, and no barrier must wait for that.
-        if self.following_since.is_some() || self.learned.is_empty() {
-            self.announce_learned();
-        }
+        self.cover_queries(learned::covered(catalog));
         let is_delayed = |group: &&GroupConfig| self.deriver.failure(group).is_some_and(is_passing);
         let delayed = groups.iter().filter(is_delayed).map(|group| &*group.name).collect();
         let refused = learned::refused(catalog, &self.learned, &delayed);

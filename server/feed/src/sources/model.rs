@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_origin::internals::SessionError;
-use forebay_origin::model::{ModelCommit, ModelRequest, ModelSession};
+use forebay_origin::model::{ModelCommit, ModelRequest, ModelSession, key_of_query};
 use forebay_origin::{Feed, GroupConfig, GroupsWatch, Snapshot, Xid};
 use forebay_rows::gathered::{Affected, AffectedKeys};
 
@@ -42,8 +42,8 @@ impl Source for Poller {
         loop {
             let barrier = tokio::time::timeout(POLL_PAUSE, self.context.barriers.next()).await.ok();
             let began = Instant::now();
-            self.poll(&mut session).await?;
-            self.context.finish_poll(began, &mut next_mark, barrier).await?;
+            let position = self.poll(&mut session).await?;
+            self.context.finish_poll(began, &mut next_mark, barrier, position).await?;
         }
     }
 
@@ -62,7 +62,8 @@ impl Poller {
         Ok(session)
     }
 
-    async fn poll(&mut self, session: &mut ModelSession) -> Result<(), End> {
+    /// Returns the position of its snapshot.
+    async fn poll(&mut self, session: &mut ModelSession) -> Result<u64, End> {
         let (term, confirmed) = (self.context.config.term, self.context.confirmed.borrow().at());
         let request = ModelRequest::Poll { term, slot: self.checkpoint.slot.clone(), confirmed };
         let (reply, snapshot) = self.context.ask(session.ask(request)).await?;
@@ -70,14 +71,16 @@ impl Poller {
             SwitchoverSigns { is_read_only: reply.is_read_only, ..SwitchoverSigns::default() },
             snapshot.xmax(),
         );
-        let all = Arc::clone(&self.context.groups.borrow());
+        let (all, position) = (Arc::clone(&self.context.groups.borrow()), snapshot.position());
         let groups = Vec::from_iter(all.iter().filter(|group| group.change_feed().is_some()));
         let mut events = Vec::from_iter(self.gap(reply.slot, &groups, snapshot).map(FeedEvent::Gap));
         events.extend(reply.commits.iter().map(|commit| FeedEvent::Change(change(commit, &groups))));
         for event in events {
             self.context.queue.room_for(0).await?.send(event);
         }
-        Ok(())
+        let queries = groups.iter().filter(|group| group.kind.needs_coverage());
+        self.context.cover_queries(queries.map(|group| (group.name.clone(), Arc::default())).collect());
+        Ok(position)
     }
 
     fn gap(&mut self, slot: String, groups: &[&GroupConfig], snapshot: Snapshot) -> Option<Gap> {
@@ -94,8 +97,9 @@ impl Poller {
 
 fn change(commit: &ModelCommit, groups: &[&GroupConfig]) -> FeedChange {
     let affected = groups.iter().filter_map(|group| {
-        let own = commit.keys.iter().flatten().filter(|key| group.key.matches(key.as_bytes()).is_some());
-        let keys = match Vec::from_iter(own.cloned().map(Bytes::from)) {
+        let key = |row: &String| if group.kind.is_declared() { row.clone().into() } else { key_of_query(group, row) };
+        let own = commit.keys.iter().flatten().map(key).filter(|key: &Bytes| group.key.matches(key).is_some());
+        let keys = match Vec::from_iter(own) {
             _ if commit.keys.is_none() => AffectedKeys::All,
             own if own.is_empty() => return None,
             own => AffectedKeys::These(own),

@@ -178,10 +178,11 @@ impl GroupLoad {
         if !self.load.shape.is_array() || is_unfit {
             return value;
         }
-        if let (Plan::Postgres(plan), Some(_)) = (plan, &self.load.profile) {
+        if self.load.profile.is_some() {
+            let columns = if let Plan::Postgres(plan) = plan { plan.wire_columns() } else { Default::default() };
             let rows = if let Some(Value::List(rows)) = &value { &rows[..] } else { &[] };
             let position = snapshot.map_or(u64::MAX, |snapshot| snapshot.position());
-            return Some(Value::String(WireResult::join(position, interval, &plan.wire_columns(), rows)));
+            return Some(Value::String(WireResult::join(position, interval, &columns, rows)));
         }
         Some(match (Value::json_array(value), plan) {
             (Value::String(rows), Plan::Postgres(plan)) if self.load.has_columns => {

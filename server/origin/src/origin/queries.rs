@@ -80,6 +80,9 @@ impl Origin {
         former: Option<&'a DatabaseFacts>,
     ) -> BoxFuture<'a, Result<DatabaseFacts, SessionError>> {
         let question = async move |session: &mut OriginSession| {
+            if let OriginSession::Model(session) = session {
+                return Ok(session.facts());
+            }
             let unreadable = || SessionError::unfit("the database's catalog cannot be read", "");
             let sql = format!("SELECT {IDENTITY}, {DEFAULTS}, ({HAZARDS_VERSION})");
             let row = session.own_row(&sql).await?.try_into().map_err(|_| unreadable())?;

@@ -27,6 +27,9 @@ pub fn feed_for_queries(config: &OriginConfig) -> BoxFuture<'_, Result<Feed, Ses
         if config.tables_use_triggers {
             return Ok(Feed::Notify);
         }
+        if crate::model::address(&config.url).is_some() {
+            return Ok(Feed::Wal);
+        }
         let mut catalog = Catalog::connect(config.feed_url(), config.load_timeout).await?;
         let may_read_log = catalog.json(&MAY_READ_LOG.replace("{feed}", &literal(&config.feed_name))).await;
         catalog.close().await;

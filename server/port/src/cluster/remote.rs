@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use forebay_origin::ByteStream;
+use forebay_platform::net::NetStream;
 use forebay_resp::{Reply, ReplyHead};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{ELSEWHERE, Link, Pending, Urgency};
@@ -98,9 +98,8 @@ impl Remote {
     }
 
     async fn connect(&self, (address, url): Node) -> io::Result<Box<dyn ByteStream>> {
-        #[expect(clippy::disallowed_methods, reason = "no simulation has a sidecar")]
-        let (stream, url) = (TcpStream::connect(address).await?, &self.urls[url]);
-        stream.set_nodelay(true)?;
+        let (stream, url) = (NetStream::connect(&address.to_string()).await?, &self.urls[url]);
+        stream.set_nodelay()?;
         let mut socket: Box<dyn ByteStream> = match &url.tls {
             Some(tls) => {
                 let name = ServerName::try_from(url.host.clone()).map_err(io::Error::other)?;

@@ -19,18 +19,15 @@ use super::Connection;
 use super::key::ReadKey;
 use crate::clock::Coverage;
 use crate::cluster::facts::{Knowledge, PortSwitches};
-use crate::cluster::{Answer, COMMAND, Urgency};
 use crate::conversation::read::{MAX_RESULT, ReadRequest};
 use crate::conversation::unprepared::Preparation;
 use crate::local::Holder;
 use crate::message::InvalidLength;
+use crate::results::NoResult;
 use crate::session::{Fitness, KnownSession};
 use crate::statement::{Description, Read};
 use crate::status::BypassReason;
 use crate::texts::{Variant, Witness};
-
-/// The longest wait for a load. The nodes' own limit is usually shorter (`--origin-load-timeout`).
-const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause of a query after the cluster has returned an error, or a result that the port cannot
 /// use.
@@ -82,7 +79,7 @@ impl Connection {
             self.bypass(request, BypassReason::NotCached, (!is_verified).then_some(found.variant));
         } else if !is_verified {
             self.bypass(request, BypassReason::Unverified, Some(found.variant));
-        } else if self.await_barrier(switches).await {
+        } else if self.shared.await_barrier(switches).await {
             self.look_up(request, found, (&session, switches)).await;
         } else {
             self.bypass(request, BypassReason::FeedBehind, None);
@@ -115,12 +112,14 @@ impl Connection {
         let Some(witness) = session.and_then(|it| lifted.text.witness(&it.profile_digest)).filter(fits) else {
             return Ok(None);
         };
-        if !self.await_barrier(knowledge.switches).await {
+        if !self.shared.await_barrier(knowledge.switches).await {
             return Ok(None);
         }
         let (holder, mut reply) = (self.shared.local.holder(), Vec::new());
-        let copy =
-            holder.as_ref().filter(|holder| self.has_lease(holder)).and_then(|it| it.copies.lock().peek(&witness.key));
+        let copy = holder
+            .as_ref()
+            .filter(|holder| self.shared.has_lease(holder))
+            .and_then(|it| it.copies.lock().peek(&witness.key));
         let result = match &copy {
             Some(copy) => Some(&copy[..]),
             None => self.fetch(&witness.variant, &witness.key, holder, &mut reply).await.ok(),
@@ -179,17 +178,12 @@ impl Connection {
         self.await_probe().await
     }
 
-    /// False if the read must go to Postgres.
-    #[inline]
-    async fn await_barrier(&mut self, switches: PortSwitches) -> bool {
-        self.shared.is_current(switches) || Box::pin(self.shared.await_signs(switches.learns_at_first_sight)).await
-    }
-
     /// Answers with a local copy or with the cluster's result, if there is one.
     #[inline]
     async fn look_up(&mut self, request: ReadRequest, found: ReadKey, context: (&KnownSession, PortSwitches)) {
         let holder = self.shared.local.holder();
-        if let Some(copy) = holder.as_ref().and_then(|holder| self.local_copy(holder, &found)) {
+        if let Some(copy) = holder.as_ref().and_then(|holder| self.shared.local_copy(holder, &found.key, &found.times))
+        {
             let is_hit = self.deliver(request, found, &copy, context);
             self.shared.counters.local_hits.fetch_add(is_hit.into(), Relaxed);
             return;
@@ -204,62 +198,23 @@ impl Connection {
         }
     }
 
-    #[inline]
-    fn local_copy(&self, holder: &Holder, ReadKey { key, times, .. }: &ReadKey) -> Option<Bytes> {
-        let mut copies = self.has_lease(holder).then(|| holder.copies.lock())?;
-        let copy = copies.get(key)?;
-        if times.coverage(WireResult::split(&copy)?.interval) == Coverage::Ended {
-            copies.remove(key);
-            return None;
-        }
-        Some(copy)
-    }
-
-    #[inline]
-    fn has_lease(&self, holder: &Holder) -> bool {
-        if holder.needs_renewal() {
-            self.shared.request_barrier(0);
-        }
-        holder.has_lease()
-    }
-
-    /// Gets the result from the cluster, and lets the holder keep it.
+    /// Gets the result from the cluster, unless the client cancels its read.
     #[inline]
     async fn fetch<'r>(
         &mut self,
         variant: &Variant,
         key: &[u8],
-        mut holder: Option<Arc<Holder>>,
+        holder: Option<Arc<Holder>>,
         reply: &'r mut Vec<u8>,
     ) -> Result<&'r [u8], BypassReason> {
-        let (shared, claim) = (&self.shared, holder.as_ref().and_then(|holder| holder.copies.lock().claim(key)));
-        loop {
-            let request = [COMMAND, b"READ", key, holder.as_ref().map_or(&[], |holder| &holder.name)];
-            let request = &request[..3 + usize::from(holder.is_some())];
-            let reading = shared.cluster.call(request, Urgency::Optional, READ_TIMEOUT, reply);
-            let answer = self.cancel.unless_cancelled(reading).await.ok_or(BypassReason::NoAnswer)?;
-            let answer = answer.inspect_err(|_| shared.facts.note_silence()).or(Err(BypassReason::NoAnswer))?;
-            let has_lost_holder = answer == Answer::NoHolder;
-            match holder.take_if(|_| has_lost_holder) {
-                Some(lost) => lost.fail(),
-                None => break,
-            }
-        }
-        match Answer::read(reply).ok_or(BypassReason::NoAnswer)? {
-            Answer::Value(result) => {
-                if let Some((holder, claim)) = holder.zip(claim) {
-                    holder.copies.lock().store(key, claim, result);
-                }
-                return Ok(result);
-            }
-            Answer::Strings(mut passing) => return passing.next().ok_or(BypassReason::NoAnswer),
-            Answer::Bypass(..) => {
+        match self.cancel.unless_cancelled(self.shared.fetch(key, holder, reply)).await {
+            Some(Ok(result)) => return Ok(result),
+            Some(Err(NoResult::NotCached)) => {
                 variant.is_cached.store(false, Relaxed);
                 return Err(BypassReason::NotCached);
             }
-            // The load has failed for this key. Postgres gives the client its own error.
-            Answer::Error(text) if text.starts_with(b"ORIGINERR") => {}
-            _ => variant.pause.begin(PAUSE_AFTER_FAILURE),
+            Some(Err(NoResult::Refused)) => variant.pause.begin(PAUSE_AFTER_FAILURE),
+            Some(Err(NoResult::Failed)) | None => {}
         }
         Err(BypassReason::NoAnswer)
     }
@@ -291,10 +246,7 @@ impl Connection {
                 self.bypass(request, BypassReason::Clock, None)
             }
             Some(result) if is_as_prepared(&result) && self.conversation.can_answer(&request, &result) => {
-                if !self.shared.freshness.has_reached(result.position) && !switches.ignores_positions {
-                    self.shared.note_sign(true);
-                }
-                self.shared.counters.hits.fetch_add(1, Relaxed);
+                self.shared.note_hit(&result, switches);
                 let is_witness = |read: &&Read| !read.has_witness.load(Relaxed) && result.position <= read.parsed_after;
                 if let Some(read) = statement.read.as_ref().filter(|read| request.was_prepared() && is_witness(read)) {
                     let parameters = statement.description.lock().parameters.clone();

@@ -78,7 +78,7 @@ impl Source for Poller {
             let barrier = tokio::time::timeout(POLL_PAUSE, self.context.barriers.next()).await.ok();
             let began = Instant::now();
             self.poll(&mut polling).await?;
-            self.context.finish_poll(began, &mut next_mark, barrier).await?;
+            self.context.finish_poll(began, &mut next_mark, barrier, 0).await?;
             let confirmed = *self.context.confirmed.borrow();
             self.context.health.update(|status| status.confirmed = confirmed);
         }
