@@ -226,6 +226,8 @@ impl Database {
                 if slot == reply.slot {
                     self.slot.confirmed = self.slot.confirmed.max(confirmed as usize);
                 }
+                reply.running =
+                    (snapshot.xmin().0..=self.log.len() as u64).filter(|xid| !snapshot.sees(Xid(*xid))).collect();
                 reply.commits =
                     self.log[std::mem::replace(sent, self.log.len())..].iter().map(|it| it.0.clone()).collect();
             }

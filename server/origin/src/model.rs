@@ -48,6 +48,8 @@ pub struct ModelReply {
     pub is_read_only: bool,
     /// The polled commits, or that of the write.
     pub commits: Vec<ModelCommit>,
+    /// For a poll, the transactions that are in the log, but not visible yet.
+    pub running: Vec<u64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

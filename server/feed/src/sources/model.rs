@@ -14,6 +14,7 @@ use crate::config::FeedConfig;
 use crate::handle::ChangeFeed;
 use crate::runtime::attempts::{Source, follow_until_closed};
 use crate::runtime::context::{End, FeedContext};
+use crate::runtime::open_transactions::OpenTransactions;
 use crate::runtime::verifier::{Followed, SwitchoverSigns};
 
 /// The pause between two polls. A barrier polls at once.
@@ -23,11 +24,14 @@ struct Poller {
     address: String,
     context: FeedContext,
     checkpoint: Checkpoint,
+    open_transactions: Option<OpenTransactions>,
 }
 
 pub(crate) fn follow(address: &str, config: FeedConfig, groups: GroupsWatch) -> ChangeFeed {
     let (address, checkpoint) = (address.to_owned(), config.checkpoint.clone().unwrap_or_default());
-    FeedContext::open(config, groups, |context| follow_until_closed(Poller { address, context, checkpoint }))
+    FeedContext::open(config, groups, |context| {
+        follow_until_closed(Poller { address, context, checkpoint, open_transactions: None })
+    })
 }
 
 impl Source for Poller {
@@ -73,7 +77,14 @@ impl Poller {
         );
         let (all, position) = (Arc::clone(&self.context.groups.borrow()), snapshot.position());
         let groups = Vec::from_iter(all.iter().filter(|group| group.change_feed().is_some()));
-        let mut events = Vec::from_iter(self.gap(reply.slot, &groups, snapshot).map(FeedEvent::Gap));
+        let repeated = OpenTransactions::advance(&mut self.open_transactions, snapshot.clone());
+        let new = self.gap(reply.slot, &groups, snapshot);
+        let running = Vec::from_iter(reply.running.into_iter().map(Xid));
+        let writers = new.as_ref().and_then(|gap| OpenTransactions::of(&running, &gap.groups));
+        self.open_transactions = OpenTransactions::joined(self.open_transactions.take(), writers);
+        let gap = repeated.into_iter().chain(new).reduce(|earlier, later| Gap::joined(Some(earlier), later));
+        let checkpoint = self.open_transactions.is_none().then(|| self.checkpoint.clone());
+        let mut events = Vec::from_iter(gap.map(|gap| FeedEvent::Gap(Gap { checkpoint, ..gap })));
         events.extend(reply.commits.iter().map(|commit| FeedEvent::Change(change(commit, &groups))));
         for event in events {
             self.context.queue.room_for(0).await?.send(event);
@@ -89,8 +100,8 @@ impl Poller {
         let is_expected = self.checkpoint.is_new_to(&groups);
         (self.checkpoint.slot, self.checkpoint.covered) = (slot, covered);
         (!groups.is_empty()).then(|| {
-            let (reason, checkpoint) = ("the slot or the group is new".to_owned(), Some(self.checkpoint.clone()));
-            Gap { groups, after: Some(snapshot), reason, is_expected, checkpoint, position: None }
+            let reason = "the slot or the group is new".to_owned();
+            Gap { groups, after: Some(snapshot), reason, is_expected, checkpoint: None, position: None }
         })
     }
 }
