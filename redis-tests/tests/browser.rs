@@ -7,6 +7,7 @@ use std::process::Command;
 use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::port::Sidecar;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::programs::{output, run_script, script_path};
 use forebay_test_postgres::program;
@@ -30,7 +31,11 @@ fn every_view_works_in_a_browser() {
 fn the_views_know_learned_queries() {
     let database = Database::start(&read("console/shop.sql"));
     let options = ClusterOptions::with(&format!("--requirepass {PASSWORD} --cluster-secret {SECRET} --queries"));
-    drive_with("console/queries.mjs", Cluster::prepare(options.in_front_of(&database.url(), "")), &database);
+    let cluster = Cluster::prepare(options.in_front_of(&database.url(), ""));
+    let cache = format!("redis://:{PASSWORD}@{}", cluster.nodes[1].host());
+    let sidecar = Sidecar::start(&database.url(), &["--cache", &cache]);
+    let url = database.url().replace(&format!(":{}", database.port()), &format!(":{}", sidecar.port.number));
+    drive_with("console/queries.mjs", cluster, url);
 }
 
 #[test]
@@ -60,14 +65,14 @@ fn drive(script: &str) -> (Cluster, Database) {
     let database = Database::start(&read("console/shop.sql"));
     let options = ClusterOptions::with(&format!("--requirepass {PASSWORD} --cluster-secret {SECRET} --maxmemory 1gb"));
     let cluster = Cluster::prepare(options.in_front_of(&database.url(), &read("console/groups.toml")));
-    (drive_with(script, cluster, &database), database)
+    (drive_with(script, cluster, database.url()), database)
 }
 
 fn read(name: &str) -> String {
     fs::read_to_string(script_path(name)).expect("a file of the shop")
 }
 
-fn drive_with(script: &str, mut cluster: Cluster, database: &Database) -> Cluster {
+fn drive_with(script: &str, mut cluster: Cluster, database_url: String) -> Cluster {
     for (node, zone) in cluster.nodes.iter_mut().zip(["eu-west-1a", "eu-west-1b", "eu-west-1c"]) {
         node.add_args(&["--zone", zone]);
         node.start();
@@ -76,7 +81,7 @@ fn drive_with(script: &str, mut cluster: Cluster, database: &Database) -> Cluste
     cluster.prepare_frontend(&[0]);
     cluster.frontends[0].add_args(&["--requirepass", PASSWORD, "--cluster-secret", SECRET]);
     cluster.frontends[0].restart();
-    let mut args = vec![PASSWORD.to_owned(), program("psql").display().to_string(), database.url()];
+    let mut args = vec![PASSWORD.to_owned(), program("psql").display().to_string(), database_url];
     for process in cluster.frontends.iter().chain(&cluster.nodes) {
         args.push(format!("{} {}", process.host(), process.process_id().expect("it runs")));
     }

@@ -54,6 +54,19 @@ async function changesLeadToTheQuery() {
   assert.deepEqual(await accessibilityErrors(page), []);
 }
 
+async function aSidecarShowsItsHitsAndBypasses() {
+  await visit(page, "queries");
+  const ports = card("Sidecars and ports");
+  const localHits = ports.locator('[data-heading="Local hits"]').filter({ hasText: /^[1-9]/ });
+  while ((await localHits.count()) === 0) {
+    await sql("SELECT name FROM brands WHERE id = 1");
+    await sleep(50);
+  }
+  await shows(ports, "(sidecar)");
+  await shows(ports, /\d+ × the query is not cached/);
+  assert.deepEqual(await accessibilityErrors(page), []);
+}
+
 async function hiddenListsSaySo() {
   await redis.acl("SETUSER", "watcher", "on", ">secret", "+info");
   const other = await open(nodes[0].url, { httpCredentials: { username: "watcher", password: "secret" } });
@@ -74,6 +87,7 @@ const STEPS = [
   overview,
   aQueryOpensInTheWindow,
   changesLeadToTheQuery,
+  aSidecarShowsItsHitsAndBypasses,
   hiddenListsSaySo,
   twoKilledNodes,
 ];
