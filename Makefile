@@ -65,7 +65,7 @@ help-all:
 	@echo "Tools:"
 	@echo "  make simulate           simulate clusters under faults with fresh seeds (SEEDS=100; SEED=… replays one)"
 	@echo "  make bench              compare with Valkey, Redis, memcached and twemproxy (ARGS='compare --only get')"
-	@echo "                          ARGS=whole-application runs Wagtail and Strapi with and without Forebay"
+	@echo "                          ARGS=whole-application runs Wagtail, Strapi and Redmine with and without Forebay"
 	@echo "  make proto              generate the Rust code from the .proto files"
 	@echo "  make setup              install the programs that make test needs"
 	@echo "  make check-platforms    type-check the code for macOS and Linux on arm64"

@@ -19,6 +19,7 @@ from wagtail.models import Page, Site
 
 from .models import ArticlePage, Author, FormField, FormPage, HomePage, ReaderComment, SectionPage, StandardPage
 
+READERS = 50
 SECTIONS = 8
 STANDARD_PAGES = 10
 AUTHORS = 40
@@ -56,7 +57,8 @@ def generate(count: int, catalog: str) -> None:
         "redirects": [redirect.old_path for redirect in redirects],
         "tags": TAGS,
         "words": WORDS,
-        "session": log_in_editor(),
+        "editor": log_in(User.objects.create_superuser("editor")),
+        "users": [log_in(User.objects.create_user(f"reader{number}")) for number in range(READERS)],
     }
     Path(catalog).write_text(json.dumps(names))
 
@@ -118,9 +120,9 @@ def add_image(number: int) -> Any:
     return image
 
 
-def log_in_editor() -> Any:
+def log_in(user: User) -> Any:
     client = Client()
-    client.force_login(User.objects.create_superuser("editor"))
+    client.force_login(user)
     return client.session.session_key
 
 

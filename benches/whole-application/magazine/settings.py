@@ -18,7 +18,7 @@ WAGTAIL_SITE_NAME = "Magazine"
 WAGTAILADMIN_BASE_URL = "http://localhost"
 WAGTAIL_ENABLE_UPDATE_CHECK = False
 WAGTAIL_GRAVATAR_PROVIDER_URL = None
-# The editor's session is part of the generated database, which is kept between runs.
+# The users' sessions are part of the generated database, which is kept between runs.
 SESSION_COOKIE_AGE = 10 * 365 * 24 * 3600
 
 INSTALLED_APPS = [

@@ -46,6 +46,8 @@ class Application(ABC):
     # SQL that changes the response for the article {id}, and a migration that changes all articles.
     update: str
     migration: str
+    # True if the process' other threads only help the one that serves requests.
+    serves_in_main_thread = False
 
     def __init__(self, articles: int) -> None:
         self.install()
@@ -69,6 +71,10 @@ class Application(ABC):
     @abstractmethod
     def command(self, port: int) -> list[str]:
         """Serves HTTP in one process."""
+
+    @abstractmethod
+    def logged_in(self, request: Request) -> Request:
+        """Adds the credentials of one of the users, unless the request has some."""
 
     @abstractmethod
     def reads(self) -> list[Kind]: ...
@@ -104,7 +110,7 @@ class Application(ABC):
 
     def choose(self, kinds: list[Kind]) -> Request:
         [(_, make_request)] = self.rng.choices(kinds, [weight for weight, _ in kinds])
-        return make_request()
+        return self.logged_in(make_request())
 
     def article(self) -> Article:
         article: Article = self.zipf(self.articles)

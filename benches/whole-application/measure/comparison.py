@@ -1,6 +1,7 @@
 """Plays the same requests on all routes of an application, and compares each with no cache."""
 
 import os
+import time
 from collections import Counter
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -11,6 +12,7 @@ from .route import Response, Route
 
 # Short turns spread the machine's changes of speed evenly over the routes.
 REQUESTS_IN_A_TURN = 25
+FIRST_REQUESTS = 100
 EXCERPT_BYTES = 200
 
 
@@ -36,11 +38,22 @@ class Comparison:
         assert self.forebay.node and self.forebay.sidecar
         self.node, self.sidecar = self.forebay.node, self.forebay.sidecar
 
-    def play(self, requests: list[Request]) -> dict[Route, Tally]:
+    def warm_up(self, requests: list[Request]) -> None:
+        """Without a cache, only the first requests and the writes have a lasting effect."""
+        for number, request in enumerate(requests):
+            is_for_all = number < FIRST_REQUESTS or request.method != "GET"
+            for route in self.routes if is_for_all else self.routes[1:]:
+                self.has_succeeded(route, request, route.send(number, request))
+
+    def play(self, requests: list[Request], rate: float = 0) -> dict[Route, Tally]:
+        """With `rate`, each route gets that many requests a second."""
         tallies = {route: Tally() for route in self.routes}
-        numbered = list(enumerate(requests))
-        for start in range(0, len(requests), REQUESTS_IN_A_TURN):
-            turn = numbered[start : start + REQUESTS_IN_A_TURN]
+        numbered, began = list(enumerate(requests)), time.monotonic()
+        size = 1 if rate else REQUESTS_IN_A_TURN
+        for start in range(0, len(requests), size):
+            if rate:
+                time.sleep(max(0, began + start / rate - time.monotonic()))
+            turn = numbered[start : start + size]
             responses = {route: [route.send(*request) for request in turn] for route in self.routes}
             for route, tally in tallies.items():
                 for (_, request), own, expected in zip(turn, responses[route], responses[self.reference], strict=True):
@@ -71,4 +84,5 @@ class Comparison:
 
 def hit_share(counters: Counter[str]) -> str:
     statements = counters["hits"] + counters["relayed"]
-    return f"{counters['hits'] / max(statements, 1):.0%} of {statements:,} statements"
+    hits, local = (counters[name] / max(statements, 1) for name in ("hits", "local_hits"))
+    return f"{hits:.0%} of {statements:,} statements, {local:.0%} local"

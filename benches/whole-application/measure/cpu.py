@@ -26,6 +26,14 @@ def cpu_seconds_of_children(pid: int) -> dict[int, float]:
     return {child: ticks(fields) / TICKS_A_SECOND for child, fields in children.items()}
 
 
+def busy_seconds(pid: int, only_main_thread: bool) -> float:
+    """The time for which the threads of a process and of its children have run, or have waited for a core."""
+    processes = [pid, *cpu_seconds_of_children(pid)]
+    threads = (thread for own in processes for thread in Path(f"/proc/{own}/task").iterdir())
+    counted = [Path(f"/proc/{pid}")] if only_main_thread else threads
+    return sum(sum(map(int, (thread / "schedstat").read_text().split()[:2])) for thread in counted) / 1e9
+
+
 def all_stats() -> dict[int, list[str]]:
     stats = {}
     for name in filter(str.isdigit, os.listdir("/proc")):

@@ -33,22 +33,25 @@ Change = Callable[[Route], object]
 Fault = Callable[[Node], AbstractContextManager[None]]
 
 
-def measure_cost(comparison: Comparison, title: str, requests: list[Request]) -> None:
+def measure_cost(comparison: Comparison, title: str, requests: list[Request], rate: float = 0) -> None:
     counters = comparison.sidecar.counters()
     before = {route: route.cpu_seconds() for route in comparison.routes}
     processes = cpu_seconds_of_children(comparison.forebay.postgres.process.pid)
-    tallies = comparison.play(requests)
+    tallies = comparison.play(requests, rate)
     cpu = {
         route: {name: (seconds - start[name]) / len(requests) for name, seconds in route.cpu_seconds().items()}
         for route, start in before.items()
     }
     hits = hit_share(comparison.sidecar.counters() - counters)
     latency = {route: statistics.mean(tally.seconds) for route, tally in tallies.items()}
+    wait = {route: seconds - cpu[route]["busy"] for route, seconds in latency.items()}
     rows: list[dict[str, object]] = [
         {
             "Cache": route.cache,
             "Postgres' CPU": milliseconds(cpu[route]["postgres"]),
             "CPU vs. none": ratio(cpu[route]["postgres"], cpu[comparison.reference]["postgres"]),
+            "Wait": milliseconds(wait[route]),
+            "Wait vs. none": ratio(wait[route], wait[comparison.reference]),
             "Mean latency": milliseconds(latency[route]),
             "Latency vs. none": ratio(latency[route], latency[comparison.reference]),
             "Median": milliseconds(percentile(tally.seconds, 50)),
@@ -80,7 +83,7 @@ def measure_freshness(comparison: Comparison, count: int) -> None:
     application = comparison.application
 
     def edit(article: Article) -> Change:
-        request = application.edit(article)
+        request = application.logged_in(application.edit(article))
         return lambda route: comparison.has_succeeded(route, request, route.send(0, request))
 
     def run_sql(sql: str, article: Article) -> Change:
@@ -101,8 +104,9 @@ def measure_freshness(comparison: Comparison, count: int) -> None:
         counters: Counter[str] = Counter()
         stale: Counter[Route] = Counter()
         for article in application.articles[:count]:
-            counters += fill_caches(comparison, application.show(article))
-            stale.update(stale_routes(comparison, application.show(article), change_of(article)))
+            show = application.logged_in(application.show(article))
+            counters += fill_caches(comparison, show)
+            stale.update(stale_routes(comparison, show, change_of(article)))
         different = {f"Different with {route.cache}": stale[route] for route in comparison.routes[1:]}
         rows.append({"After": name, "Changes": count, "Hits just before": hit_share(counters), **different})
     comparison.print("the first read after a change", rows)

@@ -1,17 +1,30 @@
 """A route is one way to run an application: its own Postgres, a cache or none, and two processes."""
 
 import http.client
+import os
 import signal
 import subprocess
+import sys
 import time
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any
 
-from harness.servers import HOST, WAIT_LIMIT_SECONDS, Listener, Node, Postgres, Server, Sidecar, postgres_program
+from harness.servers import (
+    HOST,
+    WAIT_LIMIT_SECONDS,
+    Listener,
+    Node,
+    Postgres,
+    Server,
+    Sidecar,
+    free_port,
+    postgres_program,
+)
 
 from .application import Application, Request
-from .cpu import cpu_seconds
+from .cpu import busy_seconds, cpu_seconds
+from .network import DelayLine
 
 PROCESSES = 2
 
@@ -27,6 +40,18 @@ class Response:
 class Redis(Listener):
     def spawn(self, **options: Any) -> subprocess.Popen[bytes]:
         return subprocess.Popen(["redis-server", "--bind", HOST, "--port", str(self.port), "--save", ""], **options)
+
+
+class AdministeredNode(Node):
+    """A node that commands such as `forebay queries` can reach."""
+
+    def __init__(self, *flags: str) -> None:
+        self.peer_port = free_port()
+        super().__init__(*flags, f"--peer-port={self.peer_port}")
+
+    def print_queries(self) -> None:
+        command = [os.environ["FOREBAY_BIN"], "queries", f"--node={HOST}:{self.peer_port}"]
+        subprocess.run(command, stdout=sys.stderr, check=True)
 
 
 class WebProcess(Listener):
@@ -57,7 +82,7 @@ class WebProcess(Listener):
 
 
 class Route:
-    node: Node | None = None
+    node: AdministeredNode | None = None
     sidecar: Sidecar | None = None
 
     def __init__(self, stack: ExitStack, application: Application, cache: str) -> None:
@@ -75,15 +100,19 @@ class Route:
 
     def start_cache(self, stack: ExitStack, application: Application) -> dict[str, str]:
         """Returns the application's environment."""
-        url = self.postgres.url()
+
+        def distant(server: Server) -> int:
+            return stack.enter_context(DelayLine(server.port)).port
+
+        url = self.postgres.url(port=distant(self.postgres))
         if self.cache == "forebay":
-            self.node = stack.enter_context(Node(f"--origin={url}", "--queries"))
-            self.sidecar = stack.enter_context(self.node.sidecar(url))
+            self.node = stack.enter_context(AdministeredNode(f"--origin={self.postgres.url()}", "--queries"))
+            self.sidecar = stack.enter_context(self.node.sidecar(url, distant(self.node)))
             self.cache_servers = [self.node, self.sidecar]
             return application.environment(self.postgres.url(port=self.sidecar.postgres_port))
         if self.cache == "cachalot":
             self.cache_servers = [stack.enter_context(Redis())]
-            return application.environment(url, f"redis://{HOST}:{self.cache_servers[0].port}")
+            return application.environment(url, f"redis://{HOST}:{distant(self.cache_servers[0])}")
         return application.environment(url)
 
     def send(self, number: int, request: Request) -> Response:
@@ -99,4 +128,5 @@ class Route:
             "postgres": cpu_seconds(self.postgres.process.pid),
             "application": sum(cpu_seconds(web.process.pid) for web in self.processes),
             "cache": sum(cpu_seconds(server.process.pid) for server in self.cache_servers),
+            "busy": sum(busy_seconds(web.process.pid, web.application.serves_in_main_thread) for web in self.processes),
         }

@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import subprocess
+from dataclasses import replace
 from typing import Any
 
 from .application import KEPT, SOURCES, Application, Article, Kind, Request
@@ -20,6 +21,7 @@ class Strapi(Application):
     unstable = re.compile(rb'"(documentId|createdAt|updatedAt|publishedAt)":"[^"]+"')
     update = "UPDATE articles SET intro = md5(intro) WHERE document_id = '{id}'"
     migration = "ALTER TABLE articles ALTER intro TYPE text USING intro || '!'"
+    serves_in_main_thread = True
 
     def install(self) -> None:
         shutil.copytree(SOURCES / self.folder, PROJECT, dirs_exist_ok=True)
@@ -38,6 +40,9 @@ class Strapi(Application):
 
     def command(self, port: int) -> list[str]:
         return ["node", str(PROJECT / "server.js"), str(port)]
+
+    def logged_in(self, request: Request) -> Request:
+        return replace(request, headers=request.headers | {"Authorization": f"Bearer {self.popular('users')}"})
 
     def reads(self) -> list[Kind]:
         def name(of: str) -> Any:

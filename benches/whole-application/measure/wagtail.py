@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+from dataclasses import replace
 from urllib.parse import urlencode
 
 from .application import SOURCES, Application, Article, Kind, Request
@@ -40,6 +41,9 @@ class Wagtail(Application):
         application = "django.core.wsgi:get_wsgi_application()"
         return [sys.executable, "-m", "gunicorn", f"--bind=127.0.0.1:{port}", "--no-control-socket", application]
 
+    def logged_in(self, request: Request) -> Request:
+        return replace(request, headers=cookies(self.popular("users")) | request.headers)
+
     def reads(self) -> list[Kind]:
         pages = "/api/pages/?type=magazine.ArticlePage&order=-date"
         return [
@@ -65,7 +69,7 @@ class Wagtail(Application):
             (1, lambda: Request("/api/images/")),
             (2, lambda: Request(f"/api/images/{self.popular('images')}/")),
             (1, lambda: Request("/api/documents/")),
-            (4, lambda: Request(self.article()["url"], headers=self.cookies(as_editor=True))),
+            (4, lambda: Request(self.article()["url"], headers=cookies(self.catalog["editor"]))),
         ]
 
     def writes(self) -> list[Kind]:
@@ -83,9 +87,10 @@ class Wagtail(Application):
         return self.post(f"/admin/pages/{article['id']}/edit/", form, as_editor=True)
 
     def post(self, path: str, form: dict[str, str], *, status: int = 302, as_editor: bool = False) -> Request:
-        headers = self.cookies(as_editor) | {"Content-Type": "application/x-www-form-urlencoded"}
+        session = self.catalog["editor"] if as_editor else self.popular("users")
+        headers = cookies(session) | {"Content-Type": "application/x-www-form-urlencoded"}
         return Request(path, "POST", urlencode(form | {"csrfmiddlewaretoken": CSRF_TOKEN}), headers, status)
 
-    def cookies(self, as_editor: bool) -> dict[str, str]:
-        session = f"; sessionid={self.catalog['session']}" if as_editor else ""
-        return {"Cookie": f"csrftoken={CSRF_TOKEN}{session}"}
+
+def cookies(session: str) -> dict[str, str]:
+    return {"Cookie": f"csrftoken={CSRF_TOKEN}; sessionid={session}"}

@@ -6,6 +6,7 @@ const { createStrapi } = require("@strapi/strapi");
 
 /** @typedef {import("@strapi/strapi").Row} Row */
 
+const READERS = 50;
 const FIRST_DATE = Date.UTC(2020, 0, 1);
 const DAY_MILLISECONDS = 86_400_000;
 const COMMENTS_OF_AN_ARTICLE = 2;
@@ -14,7 +15,7 @@ const WORDS = Array.from({ length: 300 }, (_, number) => `word${number}`);
 async function main() {
   process.chdir(__dirname);
   const strapi = await createStrapi().load();
-  await openToThePublic(strapi);
+  const users = await addReaders(strapi);
   /** @type {(type: string, data: object) => Promise<Row>} */
   const add = (type, data) => strapi.documents(`api::${type}.${type}`).create({ data, status: "published" });
   /** @type {(type: string, count: number, data?: object) => Promise<Row[]>} */
@@ -43,20 +44,29 @@ async function main() {
   });
 
   const months = [...new Set(articles.map(({ date }) => date.slice(0, 7)))].reverse();
-  writeFileSync(process.argv[3], JSON.stringify({ articles, authors, sections, tags, pages, months, words: WORDS }));
+  const names = { articles, authors, sections, tags, pages, months, users, words: WORDS };
+  writeFileSync(process.argv[3], JSON.stringify(names));
   // `strapi.destroy()` would close the pool while the hooks of the last commit still read.
   process.exit();
 }
 
-/** @param {import("@strapi/strapi").Strapi} strapi */
-async function openToThePublic(strapi) {
-  const role = await strapi.db.query("plugin::users-permissions.role").findOne({ where: { type: "public" } });
+/**
+ * Returns a token for each user.
+ * @param {import("@strapi/strapi").Strapi} strapi
+ */
+async function addReaders(strapi) {
+  const role = await strapi.db.query("plugin::users-permissions.role").findOne({ where: { type: "authenticated" } });
   for (const type of Object.keys(strapi.contentTypes).filter((type) => type.startsWith("api::"))) {
     for (const action of ["find", "findOne", "create", "update"]) {
       const data = { action: `${type}.${action}`, role: role.id };
       await strapi.db.query("plugin::users-permissions.permission").create({ data });
     }
   }
+  return times(READERS, async (number) => {
+    const data = { username: `reader${number}`, email: `reader${number}@example.com`, confirmed: true, role: role.id };
+    const { id } = await strapi.db.query("plugin::users-permissions.user").create({ data });
+    return strapi.service("plugin::users-permissions.jwt").issue({ id }, { expiresIn: "10y" });
+  });
 }
 
 /** @type {<T>(count: number, make: (number: number) => Promise<T>) => Promise<T[]>} */

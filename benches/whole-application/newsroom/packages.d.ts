@@ -11,6 +11,7 @@ declare module "@strapi/strapi" {
     start(): Promise<Strapi>;
     contentTypes: Record<string, unknown>;
     documents(type: string): { create(options: { data: object; status: string }): Promise<Row> };
+    service(name: string): { issue(payload: object, options: object): string };
     db: { query(type: string): Record<"findOne" | "create", (options: object) => Promise<Row>> };
   }
   export function createStrapi(): Strapi;

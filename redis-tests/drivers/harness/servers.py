@@ -25,7 +25,7 @@ PORTS = range(20_000, 32_000)
 WAIT_LIMIT_SECONDS = 60
 POLL_SECONDS = 0.05
 LOG_LINES = 60
-PORT_COUNTER = re.compile(r"^forebay_port_(hits|relayed)_total(?:\{.*\})? (\d+)", re.MULTILINE)
+PORT_COUNTER = re.compile(r"^forebay_port_(hits|local_hits|relayed)_total(?:\{.*\})? (\d+)", re.MULTILINE)
 
 
 class Server:
@@ -177,12 +177,15 @@ class Node(Forebay):
             return False
 
     @contextmanager
-    def sidecar(self, origin: str) -> Iterator[Sidecar]:
-        """A sidecar in front of this node, with the fewest permissions. It gets no login of `origin`."""
+    def sidecar(self, origin: str, port: int | None = None) -> Iterator[Sidecar]:
+        """A sidecar in front of this node, with the fewest permissions. It gets no login of `origin`.
+
+        With `port`, it reaches the node through a proxy there.
+        """
         if not self.accepts("ACL SETUSER sidecar on >secret +forebay.port +@connection"):
             raise RuntimeError(f"the node has refused the sidecar's user:\n{self.end_of_log()}")
         origin = re.sub("//.*@", "//", origin)
-        with Sidecar(f"--origin={origin}", f"--cache=redis://sidecar:secret@{HOST}:{self.port}") as sidecar:
+        with Sidecar(f"--origin={origin}", f"--cache=redis://sidecar:secret@{HOST}:{port or self.port}") as sidecar:
             yield sidecar
 
     @contextmanager
