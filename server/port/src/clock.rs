@@ -96,6 +96,11 @@ impl ReadTimes {
     }
 
     #[inline]
+    pub(crate) fn has_now(&self) -> bool {
+        self.now.is_some()
+    }
+
+    #[inline]
     pub(crate) fn coverage(&self, interval: Option<ExactInterval>) -> Coverage {
         let Some(ExactInterval { of, start, end, .. }) = interval else {
             return if self.values.is_empty() && self.now.is_none() { Coverage::Exact } else { Coverage::Unknown };

@@ -4,11 +4,17 @@
 //! session has a *history*: a digest of its login and of each `SET` since. Sessions with equal
 //! histories have equal facts, so one probe serves them all. A statement with an unknown effect
 //! ends the history, and the next read that could hit needs a probe of its own.
+//!
+//! A history also relies on the [`Knowledge`], which can be two seconds old. A function that is newer
+//! could change a setting, and a role could have new defaults. So a session is *in doubt* from its
+//! login, and after each statement that runs code, until later knowledge shows no change. Meanwhile, a
+//! result that depends on the role or the tenant needs a probe, and no other session gets that probe's facts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Instant;
 
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
@@ -43,6 +49,8 @@ pub(crate) struct KnownSessions {
     /// The custom settings that probes read, and their number.
     inputs: Mutex<BTreeSet<String>>,
     input_count: AtomicUsize,
+    /// True once a query depends on the role or on a custom setting.
+    has_inputs: AtomicBool,
 }
 
 pub(crate) struct KnownSession {
@@ -61,6 +69,8 @@ pub(crate) struct Session {
     history: Option<History>,
     /// The facts of the history, once they were looked up.
     known: Option<Arc<KnownSession>>,
+    /// The last moment at which the session may have changed unnoticed.
+    doubt: Option<Instant>,
     pub(crate) status: u8,
     transaction: Transaction,
 }
@@ -117,7 +127,15 @@ impl Session {
     /// defaults.
     pub(crate) fn new(login: History, epoch: u64) -> Session {
         let history = Some(chain(&login, &epoch.to_ne_bytes()));
-        Session { login, epoch, history, known: None, status: IDLE, transaction: Transaction::default() }
+        Session {
+            login,
+            epoch,
+            history,
+            known: None,
+            doubt: Some(Instant::now()),
+            status: IDLE,
+            transaction: Transaction::default(),
+        }
     }
 
     pub(crate) fn history(&self) -> Option<History> {
@@ -141,6 +159,21 @@ impl Session {
     #[inline]
     pub(crate) fn note_write(&mut self) {
         self.transaction.has_written = true;
+    }
+
+    /// Notes the end of a statement that may have run code.
+    #[inline]
+    pub(crate) fn note_doubt(&mut self) {
+        self.doubt = Some(Instant::now());
+    }
+
+    /// Ends the history if the session is in doubt. True if it was.
+    pub(crate) fn end_doubt(&mut self) -> bool {
+        let was_in_doubt = self.doubt.take().is_some();
+        if was_in_doubt {
+            self.end_history();
+        }
+        was_in_doubt
     }
 
     /// Notes a change by a statement that has ended, with or without an error.
@@ -220,11 +253,9 @@ impl Session {
     pub(crate) fn fitness(&mut self, sessions: &KnownSessions, knowledge: &Knowledge) -> Fitness {
         let epoch = sessions.epoch(knowledge);
         if std::mem::replace(&mut self.epoch, epoch) != epoch {
-            self.set_history(None);
-            if matches!(self.transaction.settings, ChangedSettings::Local(_)) {
-                self.transaction.settings = ChangedSettings::Mixed;
-            }
+            self.end_history();
         }
+        self.doubt.take_if(|at| *at < knowledge.read_after);
         if self.known.is_none() {
             self.known = self.history.and_then(|history| sessions.get(&history));
             self.history = self.known.as_ref().map(|known| known.canonical).or(self.history);
@@ -249,12 +280,23 @@ impl Session {
         let canonical = chain(&self.login, format!("{} {facts:?}", self.epoch).as_bytes());
         sessions.make_room(&mut facts, profile_digest);
         let known = Arc::new(KnownSession { facts, profile_digest, canonical });
-        for history in self.history.into_iter().chain([canonical]) {
+        let is_shared = self.doubt.is_none() || !sessions.has_inputs.load(SeqCst);
+        for history in self.history.filter(|_| is_shared).into_iter().chain([canonical]) {
             sessions.by_history.insert(history, Arc::clone(&known));
         }
         (self.history, self.known) = (Some(canonical), Some(known));
-        if !self.is_idle() {
+        if self.is_idle() {
+            self.doubt = None;
+        } else {
             self.transaction.isolation = Isolation::Known(reads_committed);
+        }
+    }
+
+    /// The end of the transaction must not bring a former history back either.
+    fn end_history(&mut self) {
+        self.set_history(None);
+        if !self.is_idle() {
+            self.transaction.settings = ChangedSettings::Mixed;
         }
     }
 
@@ -286,6 +328,7 @@ impl KnownSessions {
         if all.len() > MAX_INPUTS {
             return false;
         }
+        self.has_inputs.store(true, SeqCst);
         self.input_count.store(all.len(), SeqCst);
         *inputs = all;
         true

@@ -62,6 +62,10 @@ fn a_row_appears_on_time_and_hits_go_on_but_a_transaction_keeps_its_own_time() {
     let sql = "SELECT count(*) FROM sessions WHERE expires <= now()";
     assert_eq!(sidecar.port.await_local_hit(&mut client, sql), "1");
     early.sql("BEGIN; SELECT 1");
+    let mut deferred = sidecar.port.connect();
+    assert_eq!(sidecar.port.await_local_hit(&mut deferred, sql), "1");
+    deferred.sql("BEGIN");
+    assert_eq!(sidecar.port.await_local_hit(&mut deferred, sql), "1");
     client.sql("UPDATE sessions SET expires = now() + '2 s' WHERE id = 1");
     let has_appeared = || {
         let [before, own, after] = [direct.sql(sql), client.sql(sql), direct.sql(sql)];
@@ -70,7 +74,7 @@ fn a_row_appears_on_time_and_hits_go_on_but_a_transaction_keeps_its_own_time() {
     };
     assert!(eventually(LEARNING_TIME, has_appeared));
     assert_eq!(sidecar.port.await_local_hit(&mut client, sql), "2");
-    assert_eq!(early.sql(sql), "1");
+    assert_eq!([early.sql(sql), deferred.sql(sql)], ["1", "1"]);
 }
 
 #[test]

@@ -53,6 +53,29 @@ fn each_tenant_hits_its_own_rows_however_it_names_itself() {
 }
 
 #[test]
+fn a_function_or_a_default_that_the_port_does_not_know_yet_changes_the_tenant() {
+    let stage = Stage::start(&format!("{NOTES}{BY_TENANT} ALTER ROLE app SET app.tenant = 1"));
+    let (mut client, mut admin) = (as_app(stage.port.number), stage.direct());
+    for number in 0..4 {
+        client.sql("SET app.tenant = 1");
+        assert_eq!(stage.port.await_hit(&mut client, READ).text(), "one");
+        admin.sql(&format!(
+            "CREATE FUNCTION switch_{number}() RETURNS text RETURN set_config('app.tenant', '2', false)"
+        ));
+        client.sql(&format!("SELECT switch_{number}()"));
+        for sql in ["BEGIN", "SET LOCAL app.other = 1", "COMMIT"] {
+            client.sql(sql);
+            assert_eq!(client.sql(READ), "two", "after {sql}");
+        }
+    }
+    for (tenant, text) in [(2, "two"), (1, "one"), (2, "two")] {
+        stage.port.await_hit(&mut as_app(stage.port.number), READ);
+        admin.sql(&format!("ALTER ROLE app SET app.tenant = {tenant}"));
+        assert_eq!(as_app(stage.port.number).sql(READ), text);
+    }
+}
+
+#[test]
 fn a_change_removes_only_the_results_of_its_tenant() {
     let stage = Stage::start(&format!("{NOTES}{BY_TENANT}"));
     let sidecar = stage.sidecar();

@@ -102,16 +102,14 @@ async fn a_direct_connection_prepares_a_load_once_and_survives_its_loss() {
     let forget = "CREATE FUNCTION forget() RETURNS text LANGUAGE plpgsql AS \
                   'BEGIN EXECUTE ''DEALLOCATE ALL''; RETURN ''done''; END'";
     postgres.sql("postgres", forget).await;
-    let groups = vec![
-        group("runs", "runs", "SELECT sum(generic_plans + custom_plans) FROM pg_prepared_statements", "string"),
-        group("forget", "forget", "SELECT forget()", "string"),
-    ];
+    let runs = "SELECT sum(generic_plans + custom_plans) FROM pg_prepared_statements WHERE statement ~ 'custom_plans'";
+    let groups = vec![group("runs", "runs", runs, "string"), group("forget", "forget", "SELECT forget()", "string")];
     let origin = shop::origin(OriginConfig { max_connections: 1, ..shop::long_timeout(&postgres) }, groups).await;
     for runs in ["1", "2", "3"] {
         assert_eq!(text(&origin, "runs").await.as_deref(), Some(runs));
     }
     assert_eq!(text(&origin, "forget").await.as_deref(), Some("done"));
-    assert_eq!(text(&origin, "runs").await, None, "the session has no prepared statement any more");
+    assert_eq!(text(&origin, "runs").await, None, "the session prepares no load any more");
     origin.close().await;
 }
 

@@ -55,7 +55,9 @@ pub struct PortSwitches {
 /// The facts as the port uses them.
 pub(crate) struct Knowledge {
     pub(crate) identity: String,
-    /// Rises when the defaults of sessions may have changed. It is never 0.
+    /// Postgres has read them after this moment.
+    pub(crate) read_after: Instant,
+    /// Rises when the defaults of sessions or the hazards may have changed. It is never 0.
     pub(crate) epoch: u64,
     pub(crate) hazards: Arc<Hazards>,
     /// Rises with each change of the hazards. It is never 0.
@@ -189,7 +191,8 @@ impl Poller {
         asked_at: Instant,
     ) -> Result<Knowledge, String> {
         let read_between = asked_at.checked_sub(age[1]).zip(Instant::now().checked_sub(age[0]));
-        let clock = ServerClock::new(database.clock, read_between.ok_or("the node has sent outdated facts")?.into());
+        let (read_after, read_before) = read_between.ok_or("the node has sent outdated facts")?;
+        let clock = ServerClock::new(database.clock, [read_after, read_before]);
         let last = self.last.as_ref().filter(|last| last.identity == database.identity);
         if last.is_none() {
             shared.freshness.set_server(&database.identity);
@@ -204,11 +207,21 @@ impl Poller {
         }
         if last.is_none_or(|last| last.hazards != database.hazards) {
             self.hazards_serial += 1;
+            // A new function may have changed a session's settings before the port knew it.
+            self.epoch += 1;
         }
         let (identity, hazards) = (database.identity.clone(), database.hazards.clone());
         self.last = hazards.is_some().then_some(database);
         let hazards = hazards.ok_or("the node has sent incomplete facts")?;
-        Ok(Knowledge { identity, epoch: self.epoch, hazards, hazards_serial: self.hazards_serial, clock, switches })
+        Ok(Knowledge {
+            identity,
+            read_after,
+            epoch: self.epoch,
+            hazards,
+            hazards_serial: self.hazards_serial,
+            clock,
+            switches,
+        })
     }
 }
 

@@ -53,7 +53,7 @@ impl Connection {
             return Ok(());
         };
         let switches = knowledge.switches;
-        let (session, found) = loop {
+        let (session, found, is_cached) = loop {
             let Some(session) = self.fit_session(read, &knowledge).await? else {
                 self.bypass(request, BypassReason::Session, None);
                 return Ok(());
@@ -68,12 +68,19 @@ impl Connection {
             if switches.learns_at_first_sight {
                 Box::pin(self.shared.await_admission(&read.lifted.text, &found.variant, &found.key)).await;
             }
-            if !switches.learns_at_first_sight || found.variant.successor.load().is_none() {
-                break (session, found);
+            let is_cached = found.variant.is_cached.load(Relaxed);
+            let is_replaced = switches.learns_at_first_sight && found.variant.successor.load().is_some();
+            if is_cached && found.times.has_now() && self.conversation.has_deferred_begin() {
+                // Later statements of the transaction must get the same `now()`.
+                Box::pin(self.catch_up()).await?;
+            } else if !is_replaced
+                && !(is_cached && found.variant.profile.inputs.is_some() && self.conversation.session.end_doubt())
+            {
+                break (session, found, is_cached);
             }
         };
         let is_verified = found.variant.verified.load().is_some() || switches.learns_at_first_sight;
-        if !found.variant.is_cached.load(Relaxed) {
+        if !is_cached {
             self.shared.offer_later(&read.lifted.text, &found.variant, found.key);
             self.timed = Some((Arc::clone(&found.variant), Instant::now()));
             self.bypass(request, BypassReason::NotCached, (!is_verified).then_some(found.variant));

@@ -174,6 +174,9 @@ impl Conversation {
         for change in changes.chain(ended.is_hazardous.then_some(&Change::Unknown)) {
             self.session.apply(change);
         }
+        if ended.statement.as_ref().is_some_and(|statement| statement.effect.shows) {
+            self.session.note_doubt();
+        }
     }
 
     /// After an error in the extended protocol, Postgres ignores all requests until the next

@@ -87,7 +87,15 @@ fn conversation() -> Conversation {
     });
     let (identity, hazards, switches) = Default::default();
     let clock = ServerClock::new(0, [Instant::now(); 2]);
-    shared.facts.assume(Knowledge { identity, epoch: 1, hazards, hazards_serial: 1, clock, switches });
+    shared.facts.assume(Knowledge {
+        identity,
+        read_after: std::time::Instant::now(),
+        epoch: 1,
+        hazards,
+        hazards_serial: 1,
+        clock,
+        switches,
+    });
     let parameters = [b"standard_conforming_strings\0on\0".to_vec(), b"client_encoding\0UTF8\0".to_vec()];
     Conversation::new(Arc::new(shared), Session::new([0; 32], 1), b"app", true, &parameters)
 }

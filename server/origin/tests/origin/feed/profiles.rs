@@ -117,7 +117,7 @@ async fn a_query_is_refused_unless_its_role_could_run_it() {
         ("author", "public", "SELECT id FROM closed.notes", "may not use the schema closed"),
         (APP, PATH, "SELECT NULL::closed.mood FROM items", "may not use the schema closed"),
         (APP, "closed, second", NAME, "closed in the search path"),
-        (APP, PATH, "SELECT id FROM guarded", "row-level security"),
+        (APP, PATH, "SELECT id FROM guarded", "offer it again with the role"),
         ("nobody", "public", "SELECT id FROM second.items", "there is no role nobody"),
     ] {
         let name = followed.learn(role, path, sql).await;

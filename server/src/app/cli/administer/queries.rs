@@ -24,10 +24,10 @@ fn print(queries: &[ListedQuery], shows_all: bool, out: &mut impl Write) -> io::
     let (hits, saved_ms) = queries.iter().fold((0, 0), |(hits, ms), query| (hits + query.hits, ms + query.saved_ms));
     writeln!(
         out,
-        "{} of {} queries are cached; {hits} hits have {} the database {:.1} s, including Forebay's own work",
+        "{} of {} queries are cached; {hits} hits; the database has {} {:.1} s, counting Forebay's own work",
         cached.len(),
         queries.len(),
-        if saved_ms < 0 { "cost" } else { "saved" },
+        if saved_ms < 0 { "lost" } else { "saved" },
         seconds(saved_ms).abs()
     )?;
     let most = if shows_all { usize::MAX } else { QUERIES_SHOWN };
@@ -82,7 +82,7 @@ mod tests {
             print(&queries, shows_all, &mut out).unwrap();
             String::from_utf8(out).unwrap()
         });
-        assert!(short.starts_with("25 of 25 queries are cached; 50 hits have saved the database 2.5 s"), "{short}");
+        assert!(short.starts_with("25 of 25 queries are cached; 50 hits; the database has saved 2.5 s"), "{short}");
         assert_eq!([&short, &whole].map(|out| out.matches("FROM t WHERE id = $1").count()), [20, 25]);
         assert!(short.ends_with("--all shows 5 more\n") && !whole.contains(['…', '\x1b']), "{whole}");
     }
