@@ -12,7 +12,6 @@ from .route import Response, Route
 
 # Short turns spread the machine's changes of speed evenly over the routes.
 REQUESTS_IN_A_TURN = 25
-FIRST_REQUESTS = 100
 EXCERPT_BYTES = 200
 
 
@@ -39,10 +38,9 @@ class Comparison:
         self.node, self.sidecar = self.forebay.node, self.forebay.sidecar
 
     def warm_up(self, requests: list[Request]) -> None:
-        """Without a cache, only the first requests and the writes have a lasting effect."""
+        """Each route needs each request, because even a GET can write, as in Redmine."""
         for number, request in enumerate(requests):
-            is_for_all = number < FIRST_REQUESTS or request.method != "GET"
-            for route in self.routes if is_for_all else self.routes[1:]:
+            for route in self.routes:
                 self.has_succeeded(route, request, route.send(number, request))
 
     def play(self, requests: list[Request], rate: float = 0) -> dict[Route, Tally]:

@@ -47,7 +47,7 @@ class AdministeredNode(Node):
 
     def __init__(self, *flags: str) -> None:
         self.peer_port = free_port()
-        super().__init__(*flags, f"--peer-port={self.peer_port}")
+        super().__init__(*flags, f"--peer-port={self.peer_port}", f"--raft-port={free_port()}")
 
     def print_queries(self) -> None:
         command = [os.environ["FOREBAY_BIN"], "queries", f"--node={HOST}:{self.peer_port}"]
