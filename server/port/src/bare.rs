@@ -3,18 +3,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_origin::{QueryDigest, WireResult, key_of};
 use futures_util::future::join;
 
 use crate::clock::ReadTimes;
-use crate::cluster::{COMMAND, Urgency, facts};
+use crate::cluster::{COMMAND, OFFER_TIMEOUT, Urgency, facts};
 use crate::results::NoResult;
 use crate::{PortConfig, Shared, local};
-
-const OFFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A port whose caller plays the connections.
 pub struct BarePort(Arc<Shared>);

@@ -46,6 +46,9 @@ const MAX_IDLE_LINKS: usize = 64;
 /// The most offers that wait for the cluster at one time.
 const MAX_OFFERS: usize = 16;
 
+/// The time limit of an offer. A lost one only delays an admission.
+pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The rest of a request that has to wait.
 pub type Pending<'a> = BoxFuture<'a, io::Result<()>>;
 

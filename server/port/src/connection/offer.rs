@@ -8,10 +8,8 @@ use forebay_origin::QueryKey;
 
 use super::lookup::PAUSE_AFTER_FAILURE;
 use crate::Shared;
-use crate::cluster::{Answer, COMMAND, Urgency};
+use crate::cluster::{Answer, COMMAND, OFFER_TIMEOUT, Urgency};
 use crate::texts::{Text, Variant};
-
-const OFFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The longest wait for a query's admission, and the interval of its offers, while the cluster
 /// learns at first sight.

@@ -91,7 +91,7 @@ pub(super) struct Refusal {
 pub(super) struct RegistryLimits {
     pub(super) queries: usize,
     pub(super) bytes: usize,
-    /// This many queries are admitted whatever their repeats have cost.
+    /// The registry admits this many queries without a check of their cost.
     pub(super) on_trust: usize,
     /// If another query needs its room, a query leaves after this time without a read.
     pub(super) displaceable_after: Duration,

@@ -24,7 +24,7 @@ use crate::runtime::open_transactions::OpenTransactions;
 use crate::runtime::server_state::snapshot_with_own;
 
 /// Flushes the log up to `inserted`, and returns the id of its own transaction if it needs one. With
-/// `local`, the commit is flushed whatever the role's setting, and waits for no standby.
+/// `local`, Postgres always flushes the commit, and waits for no standby.
 const FLUSH: &str = "
     CASE WHEN inserted > pg_catalog.pg_current_wal_flush_lsn() THEN
         CASE WHEN pg_catalog.set_config('synchronous_commit', 'local', true)
