@@ -13,6 +13,8 @@ mod servers;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
@@ -28,6 +30,14 @@ use servers::{Arrival, Servers};
 
 /// The least time between the starts of two probes, because each costs the server a process.
 const PROBE_SPACING: Duration = Duration::from_millis(25);
+
+/// The longest time for which connections are used without a login that shows where the primary's
+/// URL leads. So loads and writes leave a former primary within this time.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The time between two probes if all groups belong to Postgres ports. A port gives hits only to connections
+/// at the nodes' server, and its commits name their server. So a late probe only delays the hits after a switchover.
+const PROBE_INTERVAL_OF_PORTS: Duration = Duration::from_secs(30);
 
 /// SQLSTATE "too many connections".
 const TOO_MANY_CONNECTIONS: &str = "53300";
@@ -54,6 +64,7 @@ pub struct Endpoint {
     /// The start of the last probe. One probe at a time runs, under this lock.
     probing: tokio::sync::Mutex<Option<Instant>>,
     probe_wanted: Notify,
+    serves_only_ports: AtomicBool,
     /// The time that the database has spent on Forebay's own requests.
     own_work: Mutex<Duration>,
 }
@@ -107,7 +118,7 @@ pub enum ProbeOutcome {
 impl Endpoint {
     pub(crate) fn new(connector: Connector, shown_url: String, timeout: Duration) -> Endpoint {
         let (servers, generation, settings_changes, latest, probing, probe_wanted) = Default::default();
-        let (return_policy, feeds, own_work) = Default::default();
+        let (return_policy, feeds, serves_only_ports, own_work) = Default::default();
         Endpoint {
             connector,
             shown_url,
@@ -120,8 +131,23 @@ impl Endpoint {
             latest,
             probing,
             probe_wanted,
+            serves_only_ports,
             own_work,
         }
+    }
+
+    pub(crate) fn set_serves_only_ports(&self, is_so: bool) {
+        self.serves_only_ports.store(is_so, Relaxed);
+    }
+
+    /// The time between two periodic probes. `usual` is the time that the clients of Redis need.
+    pub fn probe_interval(&self, usual: Duration) -> Duration {
+        if self.serves_only_ports.load(Relaxed) { usual.max(PROBE_INTERVAL_OF_PORTS) } else { usual }
+    }
+
+    /// A probe that is recent enough to keep using open connections.
+    pub(crate) async fn recheck(&self) -> Arc<Probe> {
+        self.recent_probe(self.probe_interval(RECHECK_INTERVAL)).await
     }
 
     pub(crate) fn count_own_work(&self, took: Duration) {

@@ -7,7 +7,7 @@ mod permit;
 mod share;
 mod target;
 
-pub(crate) use permit::{PRIMARY_RECHECK_INTERVAL, Permit};
+pub(crate) use permit::Permit;
 pub(crate) use share::Share;
 pub use target::Target;
 

@@ -267,8 +267,13 @@ impl CatalogWatch {
         Ok(if is_due { Scope::AllGroups } else { Scope::ChangedGroups })
     }
 
+    /// True if the next check has work to do even if the database has committed nothing more.
+    pub(crate) fn needs_check(&self) -> bool {
+        self.checked.as_ref().is_none_or(|checked| checked.has_commits) || self.is_waiting() && Instant::now() >= self.next
+    }
+
     /// True if a catalog snapshot will be due even if the database commits nothing more.
-    pub(crate) fn is_waiting(&self) -> bool {
+    fn is_waiting(&self) -> bool {
         self.last_commit.is_some() || self.is_unfinished
     }
 

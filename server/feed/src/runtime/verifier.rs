@@ -11,7 +11,7 @@
 //!    or loses a standby. The feed reads the signs with a query that it runs anyway.
 //!
 //! A Postgres port knows the server of its connections. If the feed follows that one, the port's
-//! barrier needs no probe.
+//! barrier needs no probe. If all groups belong to ports, the periodic probes are rare, too.
 //!
 //! If logins fail although there is no sign, a commit counts as proof, because the application
 //! evidently still uses the server.
@@ -206,7 +206,8 @@ impl ServerVerifier {
         loop {
             let _never_closed = changes.wait_for(Option::is_some).await.is_ok();
             let is_urgent = self.evidence.lock().is_urgent();
-            let (interval, now) = (if is_urgent { SHORT_INTERVAL } else { endpoints.interval }, Instant::now());
+            let (usual, now) = (endpoints.of_feeds.probe_interval(endpoints.interval), Instant::now());
+            let interval = if is_urgent { SHORT_INTERVAL } else { usual };
             let (of_feeds, of_loads) = endpoints.probe(now.checked_sub(interval).unwrap_or(now)).await;
             let _shown_in_status = self.judge(self.server().as_ref(), &of_feeds, of_loads.as_deref());
             let due = of_loads.map_or(of_feeds.at, |it| it.at.min(of_feeds.at)) + interval;

@@ -15,7 +15,6 @@ use crate::load::results::{Found, Results};
 use crate::load::{TargetId, Value};
 use crate::session::{LoadQuery, MatchedKey, OriginSession, SessionError};
 use crate::sql::placeholder::Query;
-use crate::targets::PRIMARY_RECHECK_INTERVAL;
 use crate::targets::Targets;
 
 /// The connection of an audit. It is opened by the first load, and keeps no prepared statement.
@@ -76,7 +75,7 @@ impl AuditConnection {
 
     async fn connect(&mut self, targets: &Targets, place: usize) -> Result<(OriginSession, Generation), SessionError> {
         if let Some((session, generation)) = self.sessions[place].take() {
-            targets.primary().recent_probe(PRIMARY_RECHECK_INTERVAL).await;
+            targets.primary().recheck().await;
             if generation == targets.primary().generation() {
                 return Ok((session, generation));
             }

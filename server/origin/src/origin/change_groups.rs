@@ -96,6 +96,11 @@ impl Origin {
             self.guarded_initials.store(guarded.fold(0, |set, group| set | initials(group.key.prefix())), Relaxed);
             self.has_current_reads.store(after.iter().any(|group| group.reads == Reads::Current), Relaxed);
             self.writes.store(after.iter().any(|group| group.write != WriteStrategy::None), Relaxed);
+            // Before the groups, so that the first load of another group has a recent probe.
+            let serves_only_ports = self.config().queries.is_some() && after.with_learned().all(|it| it.profile.is_some());
+            for endpoint in self.endpoints_of_loads().chain([self.endpoint_of_feeds()]) {
+                endpoint.set_serves_only_ports(serves_only_ports);
+            }
             self.groups.store(Arc::new(after));
             // The feeds can safely get the groups last. When a feed begins to cover a new group, it
             // reports a gap. The gap invalidates all entries that the group has loaded until then.

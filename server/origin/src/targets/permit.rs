@@ -22,10 +22,6 @@ use crate::targets::breaker::{BreakerState, Pass, QueryOutcome};
 /// A connection that was idle for longer is pinged before it is used.
 const PING_AFTER_IDLE: Duration = Duration::from_secs(1);
 
-/// The longest time for which connections are used without a login that shows where the primary's
-/// URL leads. So loads and writes leave a former primary within this time.
-pub(crate) const PRIMARY_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-
 /// The right to run queries on a database, with at most one connection.
 #[derive(Debug)]
 pub(crate) struct Permit {
@@ -71,7 +67,7 @@ impl Permit {
     pub(crate) async fn connection(&mut self) -> Result<Connection, SessionError> {
         let is_in_doubt = self.index == 0
             && self.database().established_connections() > 0
-            && self.targets.primary().recent_probe(PRIMARY_RECHECK_INTERVAL).await.outcome.casts_doubt();
+            && self.targets.primary().recheck().await.outcome.casts_doubt();
         let now = Instant::now();
         let is_fit = |idle: &Connection| {
             idle.generation == self.targets.primary().generation()

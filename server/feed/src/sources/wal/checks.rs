@@ -140,7 +140,7 @@ impl Follower {
     pub(super) fn is_check_due(&self, stream: &Stream) -> bool {
         let (checks, read) = (&stream.checks, stream.progress.read());
         let is_behind = stream.progress.reported() < read || stream.has_pending() || stream.transactions.is_open();
-        let is_waiting = checks.has_writers || checks.catalog.is_waiting() || self.open_transactions.is_some();
+        let is_waiting = checks.has_writers || checks.catalog.needs_check() || self.open_transactions.is_some();
         let may_have_grown =
             checks.read != Some(read) || checks.watched.waits_for_standbys || read < checks.watched.end;
         may_have_grown || is_behind || is_waiting || checks.at.elapsed() >= IDLE_CHECK
