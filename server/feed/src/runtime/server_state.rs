@@ -21,6 +21,11 @@ pub(crate) async fn ask(control: &mut PgConnection) -> Result<ServerState, Sessi
     Ok(ServerState { snapshot, has_writers })
 }
 
+pub(crate) async fn snapshot(control: &mut PgConnection) -> Result<Snapshot, SessionError> {
+    let row = sqlx::query("SELECT pg_catalog.pg_current_snapshot()::text").fetch_one(control).await;
+    snapshot_of(&row.map_err(session_error)?)
+}
+
 /// The snapshot whose text is in the first column.
 pub(crate) fn snapshot_of(row: &PgRow) -> Result<Snapshot, SessionError> {
     let text: &str = row.try_get(0).map_err(session_error)?;

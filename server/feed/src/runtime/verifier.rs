@@ -187,6 +187,11 @@ impl ServerVerifier {
         evidence.proven_at.filter(|_| evidence.is_in_doubt).map_or(at, |proven_at| proven_at.min(at))
     }
 
+    /// True if a barrier that relies on probes may be waiting. Those of a port that knows its server do not.
+    pub(crate) fn needs_signs(&self) -> bool {
+        self.evidence.lock().barrier_at.is_some_and(|at| at.elapsed() < ALERT_DURATION)
+    }
+
     pub(crate) fn note_signs(&self, signs: SwitchoverSigns, xmax: Xid) {
         let (mut evidence, now) = (self.evidence.lock(), Instant::now());
         if let Some((former, former_xmax)) = evidence.signs.take() {

@@ -8,8 +8,10 @@
 //! 4. New snapshots see each acknowledged commit. If they see no further transaction, the barrier has
 //!    the same position as the last one.
 //!
-//! One statement finds all that, and is also the [probe of the catalog](crate::catalog::watch).
+//! One statement finds all that, and is also the [probe of the catalog](crate::catalog::watch). While the
+//! log stands still, a query for the snapshot alone comes first, because it costs Postgres a third as much.
 
+use forebay_origin::Snapshot;
 use forebay_origin::internals::{SessionError, session_error};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row};
@@ -21,7 +23,7 @@ use crate::catalog::watch::CatalogProbe;
 use crate::change::FeedPosition;
 use crate::runtime::context::End;
 use crate::runtime::open_transactions::OpenTransactions;
-use crate::runtime::server_state::snapshot_with_own;
+use crate::runtime::server_state::{self, snapshot_with_own};
 
 /// Flushes the log up to `inserted`, and returns the id of its own transaction if it needs one. With
 /// `local`, Postgres always flushes the commit, and waits for no standby.
@@ -50,6 +52,16 @@ pub(super) struct AwaitedBarrier {
 impl Follower {
     /// Finds the barrier's position, and reports the gaps of commits before it.
     pub(super) async fn begin_barrier(&mut self, stream: &mut Stream, number: u64) -> Result<(), End> {
+        let read = stream.progress.read();
+        if std::mem::replace(&mut stream.read_at_barrier, read) == read && !self.context.verifier.needs_signs() {
+            let snapshot = self.context.ask(server_state::snapshot(&mut stream.control)).await?;
+            if stream.synced.as_ref().is_some_and(|synced| synced.covers(&snapshot)) {
+                self.check_catalog(stream, &snapshot).await?;
+                let (position, behind) = (snapshot.position(), FeedPosition::default());
+                self.await_stream(stream, AwaitedBarrier { number, position, behind, refusal: None }, snapshot);
+                return Ok(());
+            }
+        }
         let (probe, behind, refusal) = match self.context.ask(probe_and_flush(stream)).await {
             Ok((probe, behind)) => (probe, behind, None),
             // For example, the role may not call a function. The feed itself still works.
@@ -64,11 +76,15 @@ impl Follower {
         if self.context.ask(stream.checks.catalog.is_due_at(&mut stream.control, probe)).await? {
             self.refresh_groups(stream, Scope::AllGroups).await?;
         }
+        self.await_stream(stream, barrier, snapshot);
+        Ok(())
+    }
+
+    fn await_stream(&mut self, stream: &mut Stream, barrier: AwaitedBarrier, snapshot: Snapshot) {
         if let Some(gap) = OpenTransactions::advance(&mut self.open_transactions, snapshot) {
             self.report_gap(gap);
         }
         stream.barrier = Some(barrier);
-        Ok(())
     }
 }
 

@@ -127,7 +127,7 @@ impl Follower {
     }
 
     /// Looks up the tables again if a transaction that the snapshot `now` sees has altered them.
-    async fn check_catalog(&mut self, stream: &mut Stream, now: &Snapshot) -> Result<(), End> {
+    pub(super) async fn check_catalog(&mut self, stream: &mut Stream, now: &Snapshot) -> Result<(), End> {
         let is_due = stream.checks.catalog.is_due(&mut stream.control, now);
         if self.context.ask(is_due).await? {
             self.refresh_groups(stream, Scope::AllGroups).await?;

@@ -47,6 +47,8 @@ pub(super) struct Stream {
     pub(super) marks: Marks,
     /// The transactions that the last barrier has covered.
     pub(super) synced: Option<Snapshot>,
+    /// The position that the stream had reached at the start of the last barrier.
+    pub(super) read_at_barrier: FeedPosition,
     /// The earliest time of the next report about confirmed changes.
     next_confirmation: Instant,
     /// The end of the log when the stream started.
@@ -77,6 +79,7 @@ impl Stream {
             checks,
             barrier: None,
             synced: None,
+            read_at_barrier: FeedPosition::default(),
             marks: Marks::default(),
             next_confirmation: last_received,
             backlog_end,
