@@ -11,6 +11,7 @@ const NOTES: &str = "CREATE ROLE app LOGIN; CREATE ROLE ann; CREATE ROLE bob; GR
     INSERT INTO notes VALUES (1, 1, 'ann', 'one'), (2, 2, 'bob', 'two');
     ALTER TABLE notes ENABLE ROW LEVEL SECURITY, REPLICA IDENTITY FULL; GRANT SELECT ON notes TO PUBLIC;";
 const BY_TENANT: &str = "CREATE POLICY own ON notes USING (tenant = current_setting('app.tenant')::int);";
+const SECOND: &str = "SELECT date_trunc('second', now())";
 const READ: &str = "SELECT text FROM notes ORDER BY id";
 
 fn as_app(port: u16) -> Client {
@@ -156,10 +157,7 @@ fn a_login_that_may_not_assume_the_role_names_the_grant() {
 
 #[test]
 fn random_queries_with_clocks_policies_and_tenants_equal_postgres() {
-    // Postgres overestimates the rows of new tables, and would compile each query.
-    let database = Database::start_with(TenantWorld::ROLES, &[("wal_level", "logical"), ("jit", "off")]);
-    let stage = Stage::at(database, &["--queries"]);
-    stage.learn_at_first_sight();
+    let stage = Stage::start(TenantWorld::ROLES);
     let sidecar = stage.sidecar();
     let [mut client, mut direct] = [sidecar.port.number, stage.database.port()].map(as_app);
     let (mut admin, mut compared) = (stage.port.connect(), 0);
@@ -167,12 +165,13 @@ fn random_queries_with_clocks_policies_and_tenants_equal_postgres() {
         let mut world = TenantWorld::new(sizes::seed(), number);
         admin.sql(&world.creation());
         for _ in 0..4 {
-            let now = direct.sql("SELECT date_trunc('second', now())");
-            admin.sql(&world.change(&now));
+            admin.sql(&world.change(&direct.sql(SECOND)));
             for _ in 0..12 {
                 let session = world.session();
                 assert_eq!(client.sql(&session), direct.sql(&session));
                 for sql in world.queries.clone() {
+                    // A time that is no longer current would make each read a query of its own.
+                    let now = direct.sql(SECOND);
                     let time = direct.sql(&format!("SELECT {}", world.time_near(&now)));
                     let sql = sql.replace("$1", &format!("'{time}'"));
                     let [before, own, after] = [direct.attempt(&sql), client.attempt(&sql), direct.attempt(&sql)];

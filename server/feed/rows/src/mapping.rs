@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use forebay_origin::internals::{Accepted, Filter, Naming, Spelling};
-use forebay_origin::{Feed, GroupConfig, Invalidation, TableName};
+use forebay_origin::{Feed, GroupConfig, Invalidation, TableName, is_reserved_name};
 use smallvec::SmallVec;
 
 use crate::gathered::{Gathered, MAX_INSERTED_KEYS, MAX_KEYS_OF_TRANSACTION, Route};
@@ -323,6 +323,11 @@ impl BoundRelation {
     /// True if the table is in no group's `invalidated_by`.
     pub fn is_unmapped(&self) -> bool {
         self.rules.is_empty()
+    }
+
+    /// False if only learned queries read the table.
+    pub fn has_declared_group(&self) -> bool {
+        self.rules.iter().any(|rule| !is_reserved_name(&rule.group))
     }
 
     /// The groups that name the table.

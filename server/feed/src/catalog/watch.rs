@@ -269,7 +269,8 @@ impl CatalogWatch {
 
     /// True if the next check has work to do even if the database has committed nothing more.
     pub(crate) fn needs_check(&self) -> bool {
-        self.checked.as_ref().is_none_or(|checked| checked.has_commits) || self.is_waiting() && Instant::now() >= self.next
+        self.checked.as_ref().is_none_or(|checked| checked.has_commits)
+            || self.is_waiting() && Instant::now() >= self.next
     }
 
     /// True if a catalog snapshot will be due even if the database commits nothing more.

@@ -97,7 +97,8 @@ impl Origin {
             self.has_current_reads.store(after.iter().any(|group| group.reads == Reads::Current), Relaxed);
             self.writes.store(after.iter().any(|group| group.write != WriteStrategy::None), Relaxed);
             // Before the groups, so that the first load of another group has a recent probe.
-            let serves_only_ports = self.config().queries.is_some() && after.with_learned().all(|it| it.profile.is_some());
+            let serves_only_ports =
+                self.config().queries.is_some() && after.with_learned().all(|it| it.profile.is_some());
             for endpoint in self.endpoints_of_loads().chain([self.endpoint_of_feeds()]) {
                 endpoint.set_serves_only_ports(serves_only_ports);
             }

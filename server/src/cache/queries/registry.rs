@@ -290,7 +290,11 @@ impl QueryRegistry {
         let problem = self.feed_problem.as_ref().map(|problem| format!(": {problem}")).unwrap_or_default();
         let lacks = format!("the change feed does not follow it yet{problem}");
         let shown = self.entries.iter().filter(|(_, entry)| entry.inputs.is_none());
-        let mut listed = Vec::from_iter(shown.map(|(digest, entry)| entry.listed(*digest, waits(digest), &lacks, now)));
+        let sessions = sessions_by_text(shown.clone().map(|(_, entry)| entry));
+        let mut listed = Vec::from_iter(shown.map(|(digest, entry)| ListedQuery {
+            sql: labelled(&entry.sql, &sessions),
+            ..entry.listed(*digest, waits(digest), &lacks, now)
+        }));
         listed.sort_by(|one, other| (other.saved_ms, other.hits, &one.sql).cmp(&(one.saved_ms, one.hits, &other.sql)));
         listed
     }
@@ -418,7 +422,7 @@ impl Entry {
     }
 
     /// `waits` is the reason why a wanted query is not admitted yet, and `lacks` why the feed does
-    /// not cover an admitted one.
+    /// not cover an admitted one. The caller adds the text.
     fn listed(&self, digest: QueryDigest, waits: &str, lacks: &str, now: Instant) -> ListedQuery {
         let reason = match (self.state, &self.refusal) {
             (_, Some((reason, until))) if *until > now => Some(&**reason),
@@ -432,10 +436,29 @@ impl Entry {
         let Usage { misses, reverse_us, .. } = self.total;
         let saved_us = self.total.hits().saturating_mul(self.cost_us.or(self.least_load_us).unwrap_or_default());
         let saved_ms = saved_us.checked_signed_diff(reverse_us + self.shared_us).unwrap_or_default() / 1000;
-        let (digest, sql, reason) =
-            (digest.to_string(), Profile::split(&self.sql).1.to_owned(), reason.map(str::to_owned));
-        ListedQuery { digest, sql, hits: self.total.hits(), misses, saved_ms, reason }
+        let (digest, reason) = (digest.to_string(), reason.map(str::to_owned));
+        ListedQuery { digest, sql: String::new(), hits: self.total.hits(), misses, saved_ms, reason }
     }
+}
+
+/// The profiles with which each text was offered.
+fn sessions_by_text<'e>(entries: impl Iterator<Item = &'e Entry>) -> HashMap<&'e str, Vec<Profile>> {
+    let mut sessions = HashMap::<_, Vec<_>>::new();
+    for (profile, sql) in entries.map(|entry| Profile::split(&entry.sql)) {
+        sessions.entry(sql).or_default().extend(profile);
+    }
+    sessions
+}
+
+/// The text of a definition. A comment has the role and the settings in which other queries with this text differ.
+fn labelled(definition: &str, sessions: &HashMap<&str, Vec<Profile>>) -> String {
+    let (profile, sql) = Profile::split(definition);
+    let Some((own, all)) = profile.zip(sessions.get(sql)) else { return sql.to_owned() };
+    let role = all.iter().any(|other| other.role != own.role).then(|| format!("role {}", own.role));
+    let differs = |(name, value): &(&String, &String)| all.iter().any(|other| other.settings.get(*name) != Some(value));
+    let settings = own.settings.iter().filter(differs).map(|(name, value)| format!("{name} {value}"));
+    let label = Vec::from_iter(role.into_iter().chain(settings)).join(", ");
+    if label.is_empty() { sql.to_owned() } else { format!("/* {label} */ {sql}") }
 }
 
 impl Usage {

@@ -186,7 +186,8 @@ impl Transactions {
         self.updated.extend((!matches!(change, RowChange::Insert { .. })).then_some(oid));
         add(&self.health.counters.null_keys, mapped.null_keys);
         add(&self.health.counters.untold_keys, mapped.untold_keys);
-        if mapped.untold_keys > 0 && self.logged.is_new("untold", &table.relation) {
+        // The table of a learned query gets its old rows only after such changes.
+        if mapped.untold_keys > 0 && table.bound.has_declared_group() && self.logged.is_new("untold", &table.relation) {
             tracing::warn!(
                 table = %table.relation,
                 "the write-ahead log lacks the old key of a changed row, so all keys of the group are invalidated: see `forebay check`"

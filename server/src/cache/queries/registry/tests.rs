@@ -238,3 +238,16 @@ fn further_queries_wait_until_their_repeats_have_cost_as_much_as_learning() {
     let reason = listed.into_iter().find(|query| query.sql == "rare").and_then(|query| query.reason);
     assert_eq!(reason.as_deref(), Some("its repeats have cost the database less than learning it would"));
 }
+
+#[test]
+fn equal_texts_are_listed_with_the_role_or_the_setting_that_differs() {
+    let mut leader = Leader::with(&[]);
+    for (sql, role, zone) in
+        [("a", "ann", "UTC"), ("a", "bob", "UTC"), ("b", "ann", "UTC"), ("b", "ann", "CET"), ("c", "ann", "UTC")]
+    {
+        let settings = [("TimeZone".to_owned(), zone.to_owned())].into();
+        leader.want(&Profile { role: role.to_owned(), settings, ..Profile::default() }.definition_of(sql), 1);
+    }
+    let texts = Vec::from_iter(leader.registry.list(ROOM, leader.now).into_iter().map(|query| query.sql));
+    assert_eq!(texts, ["/* TimeZone CET */ b", "/* TimeZone UTC */ b", "/* role ann */ a", "/* role bob */ a", "c"]);
+}
