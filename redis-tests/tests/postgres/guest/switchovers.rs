@@ -6,7 +6,8 @@ use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::cluster::balancer::Balancer;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;
-use forebay_redis_tests::process::{eventually, loopback};
+use forebay_redis_tests::port::Port;
+use forebay_redis_tests::process::{eventually, free_ports, loopback};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions, ForebayPorts, forebay_command};
 use forebay_test_postgres::PoolMode;
@@ -59,6 +60,31 @@ fn sync_succeeds_only_at_the_new_primary() {
         assert_follows(&mut guest, &new, &format!("{feed}, read-only: {is_read_only}"));
         guest.await_log("leads to another server");
         guest.database.await_sql("SELECT count(*) FROM pg_replication_slots", "0");
+    }
+}
+
+/// With only the queries of a port, the node seldom logs in, and so may not have noticed the move.
+#[test]
+fn a_port_gives_the_new_primarys_clients_no_old_result_and_follows_their_first_commit() {
+    let (former, [number]) = (Database::start_with(USERS, &[("wal_level", "logical")]), free_ports());
+    let ((name, url), new) = (name_of(&former), former.standby());
+    let mut options = ForebayOptions::in_front_of(&url, "");
+    options.args.extend(["--postgres-port".to_owned(), number.to_string()]);
+    let node = Forebay::start(options).expect("the node starts");
+    let (port, read) = (Port { number, metrics: node.ports().metrics }, "SELECT name FROM users WHERE id = 1");
+    assert_eq!(port.await_hit(&mut port.connect(), read).text(), "Ann");
+    former.catch_up(&new);
+    new.sql("SELECT pg_promote()");
+    new.sql(RENAME);
+    name.lead_to(loopback(new.port()));
+    let mut client = port.connect();
+    for _ in 0..5 {
+        assert_eq!(client.sql(read), "Eva");
+    }
+    for name in ["Ida", "Jo"] {
+        client.sql(&format!("UPDATE users SET name = '{name}' WHERE id = 1"));
+        assert_eq!(client.sql(read), name);
+        assert_eq!(port.await_hit(&mut client, read).text(), name);
     }
 }
 
