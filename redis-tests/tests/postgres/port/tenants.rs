@@ -182,5 +182,7 @@ fn random_queries_with_clocks_policies_and_tenants_equal_postgres() {
         }
         admin.sql(&world.removal());
     }
+    let texts = stage.node.administer(&["queries", "--all"]).expect("the node answers");
+    assert!(!texts.contains("+00'"), "a time is part of a query: {texts}");
     println!("{} of {compared} results were hits", sidecar.port.hits());
 }

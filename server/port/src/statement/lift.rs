@@ -210,7 +210,8 @@ fn is_operand(before: &Token<'_>, after: Option<&Token<'_>>, place: Place, is_nu
     place.clause == Clause::Conditions
         && (before.is_among("limit offset between and then else")
             || begins_item && place.is_call && ends_call && !is_number
-            || (before.text == "(" || before.is_among("where on or")) && after.is_some_and(is_comparison))
+            || (before.text == "(" || before.is_among("where on or not"))
+                && after.is_some_and(|next| is_comparison(next) || next.is("between")))
 }
 
 /// Appends a number or a string as JSON, and returns its type.
@@ -268,6 +269,8 @@ mod tests {
             ("a = ANY(ARRAY[1, -2])", "a = ANY( $1)", &[INT4_ARRAY], r#"["1","-2"]"#),
             ("a && ARRAY['x']::varchar[]", "a && $1::varchar[]", &[INFERRED], r#"["x"]"#),
             ("UPPER(a) = UPPER('x')", "UPPER(a) = UPPER( $1)", &[INFERRED], r#""x""#),
+            ("'x' BETWEEN a AND b", "$1 BETWEEN a AND b", &[INFERRED], r#""x""#),
+            ("NOT 7 < a", "NOT $1 < a", &[INT4], r#""7""#),
             ("7 = ANY(a)", "$1 = ANY(a)", &[INT4], r#""7""#),
             ("a->>'k' = 'v'", "a->>'k' = $1", &[INFERRED], r#""v""#),
         ] {
