@@ -144,7 +144,7 @@ impl Lifter<'_> {
             return None;
         }
         let (length, of, json) = if is_literal { self.scalar(rest)? } else { self.array(rest)? };
-        let (before, after) = (&self.tokens[at.checked_sub(1)?], rest.get(length));
+        let (before, after) = (&self.tokens[at.checked_sub(1)?], &rest[length..]);
         if !is_operand(before, after, place, matches!(of, INT4 | INT8 | NUMERIC)) {
             return None;
         }
@@ -200,18 +200,19 @@ impl Lifter<'_> {
 
 /// True if a literal between these tokens is an operand. A number after a comma or a parenthesis
 /// may name a column or the length of a type instead.
-fn is_operand(before: &Token<'_>, after: Option<&Token<'_>>, place: Place, is_number: bool) -> bool {
+fn is_operand(before: &Token<'_>, after: &[Token<'_>], place: Place, is_number: bool) -> bool {
     let is_comparison = |token: &Token<'_>| token.kind == TokenKind::Operator && COMPARISONS.contains(&token.text);
     let begins_item = matches!(before.text, "(" | "[" | ",");
     if is_comparison(before) || begins_item && place.is_list || before.is_among("like ilike") {
         return true;
     }
-    let ends_call = after.is_some_and(|next| matches!(next.text, ")" | "::") || next.is("as"));
+    let ends_call = after.first().is_some_and(|next| matches!(next.text, ")" | "::") || next.is("as"));
+    let after_cast = after.get(if after.first().is_some_and(|next| next.text == "::") { 2 } else { 0 });
     place.clause == Clause::Conditions
         && (before.is_among("limit offset between and then else")
             || begins_item && place.is_call && ends_call && !is_number
             || (before.text == "(" || before.is_among("where on or not"))
-                && after.is_some_and(|next| is_comparison(next) || next.is("between")))
+                && after_cast.is_some_and(|next| is_comparison(next) || next.is("between")))
 }
 
 /// Appends a number or a string as JSON, and returns its type.
@@ -270,6 +271,7 @@ mod tests {
             ("a && ARRAY['x']::varchar[]", "a && $1::varchar[]", &[INFERRED], r#"["x"]"#),
             ("UPPER(a) = UPPER('x')", "UPPER(a) = UPPER( $1)", &[INFERRED], r#""x""#),
             ("'x' BETWEEN a AND b", "$1 BETWEEN a AND b", &[INFERRED], r#""x""#),
+            ("('x'::timestamptz BETWEEN a AND b)", "( $1::timestamptz BETWEEN a AND b)", &[INFERRED], r#""x""#),
             ("NOT 7 < a", "NOT $1 < a", &[INT4], r#""7""#),
             ("7 = ANY(a)", "$1 = ANY(a)", &[INT4], r#""7""#),
             ("a->>'k' = 'v'", "a->>'k' = $1", &[INFERRED], r#""v""#),
