@@ -4,6 +4,7 @@
 mod bound;
 mod buffers;
 mod cluster_eviction;
+mod compression;
 mod maxmemory;
 mod own_work;
 mod peaks;

@@ -203,8 +203,7 @@ impl Dataset {
 }
 
 impl Writer {
-    /// Encodes for `wire`. Every value has the same `value_bytes` random characters, which
-    /// Forebay's compression (LZ4) cannot shorten.
+    /// Encodes for `wire`. Every value has the same `value_bytes` random characters.
     pub(crate) fn new(wire: Wire, value_bytes: usize) -> Writer {
         let mut random = SmallRng::seed_from_u64(value_bytes as u64);
         let value = (0..value_bytes).map(|_| random.random_range(b'!'..=b'~')).collect();

@@ -99,14 +99,14 @@ fn three_nodes_have_the_hit_ratio_of_one() {
     assert!(three >= one - 1.0);
 }
 
-/// 200 MB of rows.
+/// 200 MB of rows that cannot be compressed.
 const ROWS: u32 = 100_000;
 
 const GROUPS: &str = r#"
 [[group]]
 name = "row"
 key = "row:{id}"
-load = "SELECT repeat('x', 2000) WHERE $1 >= 0"
+load = "SELECT string_agg(sha256(int8send($1::int8 * 64 + n)), '') FROM generate_series(1, 64) n"
 as = "string"
 "#;
 
@@ -187,7 +187,7 @@ fn run_mixed_application(policy: &str) {
     let queued: HashSet<String> =
         queues.flat_map(|jobs| jobs.items().expect("a list").iter().map(Reply::words).collect::<Vec<_>>()).collect();
     let lost = jobs.done.iter().filter(|job| !queued.contains(&job.to_string())).count();
-    let hit_ratio = 100.0 - database.loaded_rows("repeat") as f64 * 100.0 / rows.done.len() as f64;
+    let hit_ratio = 100.0 - database.loaded_rows("sha256") as f64 * 100.0 / rows.done.len() as f64;
     let evicted: u64 = cluster.running().map(|node| node.connect().figure("stats", "evicted_keys")).sum();
     println!(
         "{policy}: {kills} kills; {lost} of {} jobs lost, errors {:?}; {} sessions written, errors {:?}; {} reads of rows, \

@@ -85,9 +85,11 @@ fn maxmemory_can_be_lowered_under_writes_without_an_error() {
 
 #[test]
 fn loaded_values_stay_below_maxmemory() {
+    // Compression saves only a quarter of these values.
     let database = Database::start(
         "CREATE TABLE blobs (id int PRIMARY KEY, body text NOT NULL);
-         INSERT INTO blobs SELECT n, repeat('x', 8192) FROM generate_series(1, 4000) n;",
+         INSERT INTO blobs SELECT n / 192 + 1, left(encode(string_agg(sha256(int4send(n)), ''), 'base64'), 8192)
+         FROM generate_series(0, 4000 * 192 - 1) n GROUP BY 1;",
     );
     let groups = "[[group]]\nname = \"blob\"\nkey = \"blob:{id}\"\nload = \"SELECT body FROM blobs WHERE id = $1\"\nas = \"string\"\n";
     for policy in ["noeviction", "allkeys-lrfu"] {

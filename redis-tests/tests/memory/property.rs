@@ -28,9 +28,10 @@ use rand::{RngExt, SeedableRng};
 use super::support::{EVICTS_ANY_KEY, advised_container, cap_at, options, start_capped, stop};
 use commands::{COLLECTIONS, Commands};
 
-/// The rows have twice the size of a node's memory.
+/// The rows have twice the size of a node's memory. Compression saves a quarter of that.
 const GROUPS: &str = "[[group]]\nname = 'row'\nkey = 'row:{id}'\nas = 'string'\n\
-                      load = \"SELECT repeat('x', 50000) WHERE $1 >= 0\"\n";
+                      load = \"SELECT left(encode(string_agg(sha256(int8send($1::int8 * 1172 + n)), ''), 'base64'), 50000) \
+                      FROM generate_series(1, 1172) n\"\n";
 
 /// The clients that send random commands, and those that read no reply.
 const CLIENTS: u64 = 2;

@@ -8,12 +8,16 @@ use forebay_redis_tests::server::{Forebay, ForebayOptions, ForebayPorts, forebay
 const JOBS: i64 = 2_000;
 const COUNTERS: i64 = 200;
 
-/// Rows have no ttl, and 50 KB each.
+/// A random megabyte.
+const NOISE: &str =
+    "CREATE TABLE noise AS SELECT string_agg(sha256(int4send(n)), '') AS bytes FROM generate_series(1, 33000) n";
+
+/// Rows have no ttl, and 50 KB each. Compression saves a quarter of that.
 const GROUPS: &str = r#"
 [[group]]
 name = "row"
 key = "row:{id}"
-load = "SELECT repeat(repeat('x', 1000), 50) WHERE $1 > 0"
+load = "SELECT left(encode(substr(bytes, 1 + $1::int * 7919 % 1000000, 37500), 'base64'), 50000) FROM noise"
 as = "string"
 "#;
 
@@ -28,16 +32,16 @@ fn add_jobs_and_counters(client: &mut Connection) {
     }
 }
 
-/// Reads 96 MB of rows.
+/// Reads rows that take 96 MB when they are compressed.
 fn read_rows(client: &mut Connection) {
-    for id in 1..=1_920 {
+    for id in 1..=2_560 {
         assert_eq!(client.command(&format!("STRLEN row:{id}")), Reply::Integer(50_000));
     }
 }
 
 #[test]
 fn rows_displace_no_job_and_stay_cached() {
-    let database = Database::start("");
+    let database = Database::start(NOISE);
     let counters: Vec<String> = (0..COUNTERS).map(|counter| format!("counter:{counter}")).collect();
     for policy in ["allkeys-lrfu", "volatile-lru", "noeviction"] {
         let mut server =
@@ -61,7 +65,7 @@ fn rows_displace_no_job_and_stay_cached() {
 #[test]
 fn by_default_rows_displace_no_session_and_a_node_says_when_they_have_no_room() {
     const SESSIONS: usize = 2_000;
-    let database = Database::start("");
+    let database = Database::start(NOISE);
     let mut server = Forebay::with_database(&database, GROUPS, &["--maxmemory", "64mb"]);
     let (mut client, value) = (server.connect(), "x".repeat(3_000));
     let sessions = Vec::from_iter((0..SESSIONS).map(|number| format!("session:{number}")));
@@ -98,7 +102,7 @@ fn by_default_rows_displace_no_session_and_a_node_says_when_they_have_no_room() 
 #[cfg(target_os = "linux")]
 #[test]
 fn without_maxmemory_the_container_sets_the_limit_and_only_rows_are_evicted() {
-    let (database, cgroup) = (Database::start(""), tempfile::TempDir::new().unwrap());
+    let (database, cgroup) = (Database::start(NOISE), tempfile::TempDir::new().unwrap());
     std::fs::create_dir(cgroup.path().join("memory")).unwrap();
     for file in ["memory.max", "memory/memory.limit_in_bytes"] {
         std::fs::write(cgroup.path().join(file), format!("{}\n", 160 << 20)).unwrap();

@@ -1,7 +1,8 @@
-//! Background work that keeps memory small: expiry, eviction, compaction and freeing.
+//! Background work that keeps memory small: expiry, compression, eviction, compaction and freeing.
 
 mod buffers;
 pub mod compaction;
+pub mod compression;
 pub mod eviction;
 pub mod expiry;
 pub mod flush;
@@ -36,6 +37,8 @@ pub struct Upkeep {
     buffers_cut_at: Mutex<UnixMillis>,
     /// Notified when an entry will expire soon.
     expiry_due: Notify,
+    /// Notified when there may be entries to compress, or dictionaries to free.
+    compression_due: Notify,
 }
 
 impl Upkeep {
@@ -46,7 +49,19 @@ impl Upkeep {
         tracking: Arc<Tracking>,
         cache: Arc<Cache>,
     ) -> Upkeep {
-        let (compactions, evictions, reserve, buffers_cut_at, expiry_due) = Default::default();
-        Upkeep { core, clients, pubsub, tracking, cache, compactions, evictions, reserve, buffers_cut_at, expiry_due }
+        let (compactions, evictions, reserve, buffers_cut_at, expiry_due, compression_due) = Default::default();
+        Upkeep {
+            core,
+            clients,
+            pubsub,
+            tracking,
+            cache,
+            compactions,
+            evictions,
+            reserve,
+            buffers_cut_at,
+            expiry_due,
+            compression_due,
+        }
     }
 }

@@ -253,6 +253,12 @@ impl Database {
         self.statistics.counts.entries.key_bytes += bytes;
     }
 
+    /// As [`Self::count_growth`], for loaded entries.
+    pub(crate) fn count_loaded_growth(&mut self, slot: usize, bytes: isize) {
+        self.statistics.special[slot].entries.loaded_bytes += bytes;
+        self.statistics.counts.entries.loaded_bytes += bytes;
+    }
+
     /// Adds an entry, whose key must not exist.
     pub(crate) fn insert(&mut self, slot: usize, hash: u64, entry: Entry, seed: HashSeed) {
         self.statistics.add(slot, &CountedEntry::of(&entry));

@@ -20,7 +20,7 @@
 //! its elements, each with its length in front. Behind each field of a hash comes its value, and
 //! behind each member of a sorted set its score, also with their lengths. The number of elements
 //! and the lengths are varints. A score is a floating-point number of eight bytes. Strings are
-//! never compressed in this format, because each node has its own settings for compression.
+//! never compressed in this format, because each node has its own settings and dictionaries.
 //! A stream has a format of its own (`stream/records.rs`).
 //!
 //! A hash in which a field has a deadline is a kind of its own. Behind each of its values comes an
@@ -170,7 +170,7 @@ fn kind_of(value: ValueView<'_>) -> Kind {
         ValueView::Absent => Kind::Absent,
         ValueView::Integer(_) => Kind::Integer,
         ValueView::Short { raw: true, .. } => Kind::Changed,
-        ValueView::Short { .. } | ValueView::Big(_) => Kind::Text,
+        ValueView::Short { .. } | ValueView::Big(_) | ValueView::Compressed(_) => Kind::Text,
         ValueView::Collection(collection) => match HashRef::of(collection) {
             Some(hash) if hash.has_deadlines() => Kind::HashWithDeadlines,
             _ => Kind::Collection(collection.object_type()),

@@ -17,6 +17,7 @@
 //! ```
 //!
 //! The *object* is a long string or a large collection, which has an allocation of its own.
+//! A [compressed] entry has a share in its dictionary instead.
 //! [`FillInfo`] explains the fields from `filled at` to `refresh after`.
 //!
 //! All numbers are little endian. The numbers after the key are unaligned. The offset of the value
@@ -25,6 +26,7 @@
 //! long as this size stays the same, the entry is changed in place.
 
 mod compaction;
+mod compressed;
 mod embedded;
 mod memory;
 mod prefetch;
@@ -38,6 +40,8 @@ use crate::UnixMillis;
 use crate::collection::{CollectionView, LargeObject};
 use crate::database::NEVER;
 use crate::same_bytes::same_bytes;
+use crate::string::text_value;
+pub(crate) use compressed::CompressedEntry;
 pub(crate) use embedded::Embedded;
 use shape::{
     DEADLINE, FILLED, HEADER, Head, LONG_KEY, LONG_LENGTH, LONG_VALUE, REFRESH, REFRESH_REPORTED, SHORT_LENGTH, STALE,
@@ -172,6 +176,7 @@ impl Entry {
             Kind::Raw => ValueView::Short { bytes: self.value_bytes(head, at), raw: true },
             // SAFETY: the kind determines the type of the object.
             Kind::Big => ValueView::Big(unsafe { self.object(at) }),
+            Kind::Compressed => ValueView::Compressed(CompressedEntry(self)),
             Kind::Large | Kind::Timed => {
                 // SAFETY: as above.
                 let object: &LargeObject = unsafe { self.object(at) };
@@ -186,7 +191,7 @@ impl Entry {
         let head = self.head();
         let at = self.value_at(head);
         match head.kind() {
-            Kind::Absent | Kind::Integer | Kind::Embedded | Kind::Raw => ValueMut::Plain,
+            Kind::Absent | Kind::Integer | Kind::Embedded | Kind::Raw | Kind::Compressed => ValueMut::Plain,
             // SAFETY: the kind determines the type of the object.
             Kind::Big => ValueMut::Big(unsafe { self.object_mut_at(at) }),
             Kind::Large | Kind::Timed => {
@@ -329,6 +334,7 @@ impl Entry {
             ValueView::Absent
             | ValueView::Integer(_)
             | ValueView::Short { .. }
+            | ValueView::Compressed(_)
             | ValueView::Collection(CollectionView::Compact(..)) => 0,
         }
     }
@@ -383,9 +389,12 @@ impl Entry {
     }
 
     /// A copy with the same key and value, but with `meta` as its metadata. If the value is an
-    /// object, the copy gets an object of its own.
+    /// object, the copy gets an object of its own. The copy needs no dictionary.
     pub(crate) fn duplicate(&self, meta: &Meta) -> Entry {
         let value = match self.value() {
+            ValueView::Compressed(entry) => {
+                return Entry::new(self.key(), meta, text_value(&entry.get().to_vec(), None));
+            }
             ValueView::Absent => Value::Absent,
             ValueView::Integer(number) => Value::Integer(number),
             ValueView::Short { bytes, raw } => Value::Short { bytes, raw },
@@ -425,6 +434,7 @@ impl Entry {
             ValueView::Absent
             | ValueView::Integer(_)
             | ValueView::Short { .. }
+            | ValueView::Compressed(_)
             | ValueView::Collection(CollectionView::Compact(..)) => false,
         }
     }

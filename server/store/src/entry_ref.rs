@@ -50,7 +50,7 @@ impl<'a> ValueRef<'a> {
     pub(crate) fn of(value: ValueView<'a>) -> Option<Self> {
         match value {
             ValueView::Absent => None,
-            ValueView::Integer(_) | ValueView::Short { .. } | ValueView::Big(_) => {
+            ValueView::Integer(_) | ValueView::Short { .. } | ValueView::Big(_) | ValueView::Compressed(_) => {
                 StringRef::of(value).map(ValueRef::String)
             }
             ValueView::Collection(collection) => Some(ValueRef::of_collection(collection)),

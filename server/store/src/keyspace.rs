@@ -289,7 +289,21 @@ impl<'s> Keyspace<'s> {
         // which borrows `self` again.
         let entry = unsafe { entry.as_mut() };
         *refresh_due |= note_read(entry, *access, &context);
+        if entry.is_big_or_compressed() {
+            entry.make_shareable();
+            if !access.no_touch && entry.compressed().is_some() {
+                return self.find_compressed_to_read(key);
+            }
+        }
         Some(entry)
+    }
+
+    /// The rest of [`Self::find_to_read`] for a compressed entry, which may become plain.
+    #[cold]
+    fn find_compressed_to_read(&mut self, key: &Key<'_>) -> Option<&Entry> {
+        let shard = locked(&mut self.shards, self.store, key);
+        shard.note_compressed_read(self.store, key);
+        shard.find(key)
     }
 
     /// Counts that a read of the key is answered with a value that may be outdated.
@@ -311,6 +325,7 @@ impl<'s> Keyspace<'s> {
                 shard.counters.stale_served += 1;
                 let context = AccessContext { now: *now, settings: store.settings(), seed: shard.counters.hits };
                 let entry = shard.entry_mut(key, place);
+                entry.make_shareable();
                 *refresh_due |= note_read(entry, *access, &context);
                 return Some(entry);
             }
@@ -395,7 +410,6 @@ impl<'s> Keyspace<'s> {
 /// Records a read in the entry. Returns true if the caller must report a due refresh.
 #[inline(always)]
 fn note_read(entry: &mut Entry, access: ReadOptions, context: &AccessContext<'_>) -> bool {
-    entry.make_shareable();
     if !access.no_touch {
         entry.set_access(context.settings.policy().touched(entry.access(), context));
     }

@@ -27,6 +27,7 @@ mod allocation;
 mod collection;
 mod compact;
 mod compaction;
+mod compression;
 mod counters;
 mod database;
 mod digest;
@@ -67,6 +68,7 @@ mod watched_keys;
 
 pub use allocation::{allocated_layout, allocated_size, natural_alignment};
 pub use compaction::{Compaction, CompactionStep};
+pub use compression::{CompressionStats, CompressionStep, Compressor, Learned, Samples};
 pub use counters::StoreCounters;
 pub use database::INTERNAL_DB as KEPT;
 pub use digest::DigestLimits;

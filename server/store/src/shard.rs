@@ -4,6 +4,7 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 
 use crate::UnixMillis;
+use crate::compression::HotEntries;
 use crate::counters::StoreCounters;
 use crate::database::{CountedEntry, Database, Databases, EntryCounts, INTERNAL_DB, NEVER, PLACE_IS_VALID};
 use crate::entry::Entry;
@@ -55,6 +56,7 @@ pub(crate) struct Shard {
     pub(crate) watch: Arc<Watch>,
     pub(crate) watched_keys: WatchedKeys,
     pub(crate) flush_marks: FlushMarks,
+    pub(crate) hot: HotEntries,
 }
 
 /// Totals over all databases. The entries of [`INTERNAL_DB`] count only for `next_death`, because
@@ -125,6 +127,7 @@ impl Shard {
             watch,
             watched_keys: WatchedKeys::default(),
             flush_marks: FlushMarks::new(placement.slots_per_shard()),
+            hot: HotEntries::default(),
         }
     }
 
@@ -149,6 +152,11 @@ impl Shard {
     /// The number of entries in a scope.
     pub(crate) fn evictable(&self, scope: EvictionScope) -> usize {
         self.stats.entries.within(scope)
+    }
+
+    /// The bytes of the entries in a scope.
+    pub(crate) fn bytes(&self, scope: EvictionScope) -> usize {
+        self.stats.entries.bytes_within(scope).max(0) as usize
     }
 
     /// The number of the key's slot within the shard.
@@ -324,6 +332,13 @@ impl Shard {
         if key.db() != INTERNAL_DB {
             self.stats.entries.key_bytes += bytes;
             self.totals.follow_in(EvictionScope::Keys, self.stats.entries.key_bytes);
+        }
+    }
+
+    /// As [`Self::count_growth`], for loaded entries of a slot.
+    pub(crate) fn count_loaded_growth(&mut self, db: u16, slot: usize, bytes: isize) {
+        if bytes != 0 {
+            self.counting(db, |database| database.count_loaded_growth(slot, bytes));
         }
     }
 

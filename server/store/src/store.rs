@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::UnixMillis;
+use crate::compression::Compression;
 use crate::counters::StoreCounters;
 use crate::database::INTERNAL_DB;
 use crate::garbage::Garbage;
@@ -44,6 +45,7 @@ pub struct Store {
     watch: Arc<Watch>,
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) totals: Arc<Totals>,
+    pub(crate) compression: Compression,
     /// Each [`LentEntry`](crate::LentEntry) has a reference to it.
     pub(crate) lent: Arc<()>,
 }
@@ -73,6 +75,7 @@ impl Store {
             watch,
             backlog: Arc::default(),
             totals,
+            compression: Compression::default(),
             lent: Arc::default(),
         }
     }

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use crate::allocation::allocated_size;
 use crate::compaction::Visit;
-use crate::entry::{Value, ValueView};
+use crate::compression::{Compressed, compress};
+use crate::entry::{CompressedEntry, Value, ValueView};
 use crate::integer::{LONGEST_INTEGER, parse_integer};
 use crate::object_type::Encoding;
 
@@ -12,14 +13,12 @@ use crate::object_type::Encoding;
 pub(crate) const SHORT_MAX: usize = 1024;
 /// Strings of up to this many bytes have the encoding `embstr` if they were set as a whole, as in
 /// Redis.
-const EMBSTR_MAX: usize = 44;
+pub(crate) const EMBSTR_MAX: usize = 44;
 /// Readers share the memory of strings of at least this many bytes, instead of copying them.
 const SHARED_MIN: usize = 16 * 1024;
 /// A string that outgrows its buffer gets as much spare capacity as its new length, but at most
 /// this many bytes.
 const GROWTH_MAX: usize = 1024 * 1024;
-/// A string is stored compressed only if that saves at least its length divided by this number.
-const COMPRESSION_MIN_SAVING: usize = 8;
 
 /// A string that is too long to be stored within its entry.
 pub(crate) enum BigString {
@@ -27,16 +26,16 @@ pub(crate) enum BigString {
     Unique(Vec<u8>),
     /// Readers may share these bytes. Their buffer has `spare` further ones.
     Shared { bytes: Bytes, spare: u32 },
-    /// Compressed by lz4, without a frame.
-    Compressed { packed: Box<[u8]>, len: usize },
+    /// Compressed without a dictionary, because a setting asks for it.
+    Compressed(Box<[u8]>),
 }
 
 impl BigString {
-    fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             BigString::Unique(bytes) => bytes.len(),
             BigString::Shared { bytes, .. } => bytes.len(),
-            BigString::Compressed { len, .. } => *len,
+            BigString::Compressed(packed) => without_dictionary(packed).len(),
         }
     }
 
@@ -52,7 +51,7 @@ impl BigString {
         match self {
             BigString::Unique(bytes) => StringView::Bytes(bytes),
             BigString::Shared { bytes, .. } => StringView::Shared(bytes.clone()),
-            BigString::Compressed { packed, len } => StringView::Unpacked(decompress(packed, *len)),
+            BigString::Compressed(packed) => StringView::Unpacked(without_dictionary(packed).to_vec()),
         }
     }
 
@@ -62,7 +61,7 @@ impl BigString {
         let bytes = match self {
             BigString::Unique(bytes) => std::mem::take(bytes),
             BigString::Shared { bytes, .. } => Vec::from(std::mem::take(bytes)),
-            BigString::Compressed { packed, len } => decompress(packed, *len),
+            BigString::Compressed(packed) => without_dictionary(packed).to_vec(),
         };
         *self = BigString::Unique(bytes);
         match self {
@@ -85,7 +84,7 @@ impl BigString {
         let buffer = match self {
             BigString::Unique(bytes) => bytes.capacity(),
             BigString::Shared { bytes, spare } => bytes.len() + *spare as usize,
-            BigString::Compressed { packed, .. } => packed.len(),
+            BigString::Compressed(packed) => packed.len(),
         };
         allocated_size(size_of::<BigString>()) + allocated_size(buffer)
     }
@@ -100,7 +99,7 @@ impl BigString {
                     *bytes = moved;
                 }
             }
-            BigString::Compressed { packed, .. } => {
+            BigString::Compressed(packed) => {
                 if visit.must_move(packed.as_ptr(), allocated_size(packed.len())) {
                     *packed = packed.clone();
                 }
@@ -121,7 +120,7 @@ impl BigString {
         match self {
             BigString::Unique(bytes) => BigString::from_bytes(bytes),
             BigString::Shared { bytes, .. } => BigString::shared_with(bytes.clone()),
-            BigString::Compressed { packed, len } => BigString::Compressed { packed: packed.clone(), len: *len },
+            BigString::Compressed(packed) => BigString::Compressed(packed.clone()),
         }
     }
 
@@ -138,14 +137,13 @@ impl BigString {
     }
 
     fn compressed(bytes: &[u8]) -> Option<BigString> {
-        let packed = lz4_flex::block::compress(bytes);
-        let saves = packed.len() <= bytes.len() - bytes.len() / COMPRESSION_MIN_SAVING;
-        saves.then(|| BigString::Compressed { packed: packed.into_boxed_slice(), len: bytes.len() })
+        // A copy, because the allocator may keep the whole block of a buffer that shrinks.
+        compress(bytes).map(|packed| BigString::Compressed(packed.as_slice().into()))
     }
 }
 
-fn decompress(packed: &[u8], len: usize) -> Vec<u8> {
-    lz4_flex::block::decompress(packed, len).expect("the store has compressed these bytes itself")
+fn without_dictionary(bytes: &[u8]) -> Compressed<'_> {
+    Compressed { dictionary: None, bytes }
 }
 
 /// The most compact encoding of a string that was set as a whole.
@@ -208,6 +206,7 @@ enum Form<'a> {
     Integer(i64),
     Short { bytes: &'a [u8], raw: bool },
     Big(&'a BigString),
+    Compressed(CompressedEntry<'a>),
 }
 
 impl<'a> StringRef<'a> {
@@ -218,6 +217,7 @@ impl<'a> StringRef<'a> {
             ValueView::Integer(number) => Form::Integer(number),
             ValueView::Short { bytes, raw } => Form::Short { bytes, raw },
             ValueView::Big(string) => Form::Big(string),
+            ValueView::Compressed(entry) => Form::Compressed(entry),
             ValueView::Absent | ValueView::Collection(_) => return None,
         };
         Some(StringRef { form })
@@ -230,6 +230,7 @@ impl<'a> StringRef<'a> {
             Form::Integer(number) => StringView::Integer(number),
             Form::Short { bytes, .. } => StringView::Bytes(bytes),
             Form::Big(string) => string.view(),
+            Form::Compressed(entry) => StringView::Unpacked(entry.get().to_vec()),
         }
     }
 
@@ -239,6 +240,7 @@ impl<'a> StringRef<'a> {
             Form::Integer(number) => itoa::Buffer::new().format(number).len(),
             Form::Short { bytes, .. } => bytes.len(),
             Form::Big(string) => string.len(),
+            Form::Compressed(entry) => entry.get().len(),
         }
     }
 
@@ -252,7 +254,7 @@ impl<'a> StringRef<'a> {
     pub fn is_integer(&self) -> Option<i64> {
         match self.form {
             Form::Integer(number) => Some(number),
-            Form::Short { .. } | Form::Big(_) => None,
+            Form::Short { .. } | Form::Big(_) | Form::Compressed(_) => None,
         }
     }
 
@@ -273,8 +275,12 @@ impl<'a> StringRef<'a> {
             }
             Form::Big(BigString::Unique(bytes)) => bytes,
             Form::Big(BigString::Shared { bytes, .. }) => bytes,
-            Form::Big(BigString::Compressed { packed, len }) => {
-                *scratch = decompress(packed, *len);
+            Form::Big(BigString::Compressed(packed)) => {
+                *scratch = without_dictionary(packed).to_vec();
+                scratch
+            }
+            Form::Compressed(entry) => {
+                *scratch = entry.get().to_vec();
                 scratch
             }
         }
@@ -294,7 +300,8 @@ impl<'a> StringRef<'a> {
             Form::Short { bytes, .. } => out.extend_from_slice(bytes),
             Form::Big(BigString::Unique(bytes)) => out.extend_from_slice(bytes),
             Form::Big(BigString::Shared { bytes, .. }) => out.extend_from_slice(bytes),
-            Form::Big(BigString::Compressed { packed, len }) => out.extend_from_slice(&decompress(packed, *len)),
+            Form::Big(BigString::Compressed(packed)) => out.extend(without_dictionary(packed).to_vec()),
+            Form::Compressed(entry) => out.extend(entry.get().to_vec()),
         }
     }
 
@@ -303,7 +310,7 @@ impl<'a> StringRef<'a> {
         match self.form {
             Form::Integer(_) => Encoding::Int,
             Form::Short { bytes, raw: false } if bytes.len() <= EMBSTR_MAX => Encoding::EmbStr,
-            Form::Short { .. } | Form::Big(_) => Encoding::Raw,
+            Form::Short { .. } | Form::Big(_) | Form::Compressed(_) => Encoding::Raw,
         }
     }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use forebay_tasks::Tasks;
 use tracing::warn;
 
-use super::{Upkeep, eviction, expiry, history, reserve, resident};
+use super::{Upkeep, compression, eviction, expiry, history, reserve, resident};
 use crate::base::{memory, stall};
 use crate::core::packing::Governor;
 use crate::redis::clients::Order;
@@ -72,6 +72,7 @@ fn check_periodically(upkeep: &Upkeep, stopped: &Receiver<!>) {
         if !upkeep.core.is_upkeep_paused(upkeep.core.clock.unix_millis()) {
             resident.run(upkeep);
             expiry::notify_if_due(upkeep, CHECK_INTERVAL);
+            compression::check(upkeep);
             eviction::notify_if_short(upkeep);
             reserve::check(upkeep);
             tracking::shrink_table(&upkeep.tracking);

@@ -283,7 +283,7 @@ impl AppendOnlyLog {
         let mut fits = records.len() <= room;
         keyspace.visit_slot(slot, SlotCursor::default(), &mut |entry| {
             if fits && self.takes(&entry) {
-                fits = records.len() + entry.allocated() <= room;
+                fits = records.len() + entry.plain_size() <= room;
                 if fits {
                     Writer::put(&mut records, slot, position.sequence, entry.db(), entry.key()).value(|out| {
                         entry.encode(out);

@@ -3,9 +3,11 @@
 use std::alloc::{alloc, dealloc, handle_alloc_error};
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
+use std::sync::Arc;
 
 use super::shape::Shape;
 use super::{Entry, Kind, Value};
+use crate::compression::Dictionary;
 
 impl Entry {
     /// Allocates an entry without content. The caller must write every part of the shape before it
@@ -25,7 +27,8 @@ impl Entry {
         unsafe { dealloc(start.as_ptr(), layout) };
     }
 
-    /// Takes ownership of the entry's object. `None` if the value is stored within the entry.
+    /// Takes ownership of the entry's object. `None` if the value is stored within the entry. A
+    /// compressed entry gives up its share in the dictionary.
     ///
     /// # Safety
     /// The object must not be used through this entry afterwards.
@@ -38,6 +41,11 @@ impl Entry {
             Kind::Big => Some(Value::Big(unsafe { self.boxed(at) })),
             // SAFETY: as above.
             Kind::Large | Kind::Timed => Some(Value::Large(unsafe { self.boxed(at) })),
+            Kind::Compressed => {
+                // SAFETY: as above. `put_reference` has stored the pointer of an `Arc`.
+                drop(unsafe { Arc::from_raw(self.start.add(at).cast::<*const Dictionary>().read_unaligned()) });
+                None
+            }
             _ => None,
         }
     }
@@ -98,6 +106,11 @@ impl Entry {
     pub(super) fn put_object<T>(&mut self, at: usize, object: Box<T>) {
         // SAFETY: callers stay within the entry's shape.
         unsafe { self.start.add(at).cast().write_unaligned(Box::into_raw(object)) };
+    }
+
+    pub(super) fn put_reference(&mut self, at: usize, dictionary: Arc<Dictionary>) {
+        // SAFETY: callers stay within the entry's shape.
+        unsafe { self.start.add(at).cast().write_unaligned(Arc::into_raw(dictionary)) };
     }
 }
 

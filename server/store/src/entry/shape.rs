@@ -89,7 +89,7 @@ impl Head {
     /// True if the entry has a short key and no object, and no field but the length of a long value.
     #[inline(always)]
     pub(super) fn is_simple(self) -> bool {
-        !self.has(LONG_KEY | FIELDS & !LONG_VALUE) && self.kind_number() > Kind::Big.number()
+        !self.has(LONG_KEY | FIELDS & !LONG_VALUE) && self.kind_number() > Kind::Compressed.number()
     }
 
     #[inline]

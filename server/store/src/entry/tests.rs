@@ -80,7 +80,7 @@ impl Content {
             ValueView::Integer(number) => Content::Integer(number),
             ValueView::Short { bytes, raw } => Content::Short(bytes.to_vec(), raw),
             ValueView::Big(BigString::Unique(bytes)) => Content::Big(bytes.clone()),
-            ValueView::Big(_) => panic!("the test stores no shared or compressed strings"),
+            ValueView::Big(_) | ValueView::Compressed(_) => panic!("the test stores no shared or compressed strings"),
             ValueView::Collection(CollectionView::Compact(form, bytes)) => Content::Compact(form, bytes.to_vec()),
             ValueView::Collection(CollectionView::Large(LargeCollection::Hash(table))) => Content::Large(table.len()),
             ValueView::Collection(CollectionView::Large(_)) => panic!("the test stores no other large collections"),

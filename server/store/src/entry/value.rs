@@ -1,7 +1,7 @@
 //! The values of entries: [`Value`] to store one, [`ValueView`] to read it, and [`ValueMut`] to
 //! change it in place.
 
-use super::Embedded;
+use super::{CompressedEntry, Embedded};
 use crate::collection::{CollectionView, CompactForm, LargeCollection, LargeObject};
 use crate::string::BigString;
 
@@ -20,6 +20,8 @@ pub(super) enum Kind {
     Raw,
     /// A pointer to a long string.
     Big,
+    /// A pointer to a dictionary, and a string that is compressed with it.
+    Compressed,
     /// A pointer to a large collection.
     Large,
     /// As `Large`, for a hash whose fields can have deadlines.
@@ -29,7 +31,7 @@ pub(super) enum Kind {
 }
 
 /// The number of the first [`Kind::Compact`].
-const COMPACT: u8 = 7;
+const COMPACT: u8 = 8;
 
 impl Kind {
     #[inline]
@@ -39,15 +41,16 @@ impl Kind {
             1 => Kind::Timed,
             2 => Kind::Large,
             3 => Kind::Big,
-            4 => Kind::Integer,
-            5 => Kind::Embedded,
-            6 => Kind::Raw,
+            4 => Kind::Compressed,
+            5 => Kind::Integer,
+            6 => Kind::Embedded,
+            7 => Kind::Raw,
             number => Kind::Compact(CompactForm::ALL[usize::from(number - COMPACT)]),
         }
     }
 
-    /// `Absent` and `Timed` are neighbours, and so are the kinds with an object. So one comparison
-    /// tests for either set.
+    /// `Absent` and `Timed` are neighbours, as are `Big` and `Compressed`, and the kinds with an
+    /// object. So one comparison tests for each of these sets.
     #[inline]
     pub(super) fn number(self) -> u8 {
         match self {
@@ -55,17 +58,18 @@ impl Kind {
             Kind::Timed => 1,
             Kind::Large => 2,
             Kind::Big => 3,
-            Kind::Integer => 4,
-            Kind::Embedded => 5,
-            Kind::Raw => 6,
+            Kind::Compressed => 4,
+            Kind::Integer => 5,
+            Kind::Embedded => 6,
+            Kind::Raw => 7,
             Kind::Compact(form) => COMPACT + form as u8,
         }
     }
 
-    /// True if the value is a pointer to an object that the entry owns.
+    /// True if the value begins with a pointer to an object that the entry owns or shares.
     #[inline]
     pub(super) fn is_object(self) -> bool {
-        matches!(self, Kind::Big | Kind::Large | Kind::Timed)
+        matches!(self, Kind::Big | Kind::Compressed | Kind::Large | Kind::Timed)
     }
 }
 
@@ -93,12 +97,13 @@ pub(crate) enum ValueView<'e> {
     Integer(i64),
     Short { bytes: &'e [u8], raw: bool },
     Big(&'e BigString),
+    Compressed(CompressedEntry<'e>),
     Collection(CollectionView<'e>),
 }
 
 /// A stored value, to change in place.
 pub(crate) enum ValueMut<'e> {
-    /// An absent value, an integer or a short string. It can only be replaced as a whole.
+    /// An absent value, an integer, or a short or compressed string. It can only be replaced as a whole.
     Plain,
     Big(&'e mut BigString),
     /// The bytes of a compact collection.

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Expiry, Keyspace};
+use super::{Expiry, Keyspace, locked};
 use crate::UnixMillis;
 use crate::collection::{CompactForm, Edit, NewCollection};
 use crate::entry::{FillInfo, Meta, Value};
@@ -178,5 +178,6 @@ impl Keyspace<'_> {
             self.announce(key);
         }
         self.store_value(key, found, fill.deadline.map_or(Expiry::None, Expiry::At), Some(fill.info()), value);
+        locked(&mut self.shards, self.store, key).compress_fill(self.store, key, fill.group);
     }
 }

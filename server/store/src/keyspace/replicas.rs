@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Keyspace;
+use super::{Keyspace, locked};
 use crate::UnixMillis;
 use crate::encoded::{self, Arrived, ArrivingEntry, Decoded, Encoded, LentEntry, Malformed};
 use crate::entry::{Entry, Meta, Value, ValueView};
@@ -83,6 +83,9 @@ impl Keyspace<'_> {
     fn install_decoded(&mut self, key: &Key<'_>, decoded: Decoded<'_>) {
         decoded
             .with_value(key, self.settings(), self.store.seed(), |value| self.install_value(key, &decoded.meta, value));
+        if let Some(fill) = decoded.meta.fill {
+            locked(&mut self.shards, self.store, key).compress_fill(self.store, key, fill.group);
+        }
     }
 
     fn install_value(&mut self, key: &Key<'_>, meta: &Meta, value: Value<'_>) {

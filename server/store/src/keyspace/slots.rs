@@ -84,6 +84,11 @@ impl<'e> VisitedEntry<'e> {
         self.entry.allocated()
     }
 
+    /// As [`Self::allocated`], but with the plain length of a compressed value.
+    pub fn plain_size(&self) -> usize {
+        self.entry.plain_size()
+    }
+
     /// As [`Keyspace::encode`].
     pub fn encode(&self, out: &mut Vec<u8>) {
         encoded::encode(self.entry, out);

@@ -71,7 +71,9 @@ impl Keyspace<'_> {
                 Edited { changed: false, result: Err(UpdateError::WrongType) }
             }
             ValueView::Big(_) => change_big(entry, change).map(Ok),
-            ValueView::Integer(_) | ValueView::Short { .. } => change_short(entry, &mut buffer, change).map(Ok),
+            ValueView::Integer(_) | ValueView::Short { .. } | ValueView::Compressed(_) => {
+                change_short(entry, &mut buffer, change).map(Ok)
+            }
         });
         let result = match edited {
             Ok(result) => result.map(Some),
@@ -125,7 +127,7 @@ fn add_to(entry: &mut Entry, increment: i64) -> Result<i64, AddError> {
     let number = match entry.value() {
         ValueView::Integer(number) => number,
         ValueView::Short { bytes, .. } => parse_integer(bytes).ok_or(AddError::NotAnInteger)?,
-        ValueView::Big(_) => return Err(AddError::NotAnInteger),
+        ValueView::Big(_) | ValueView::Compressed(_) => return Err(AddError::NotAnInteger),
         ValueView::Absent | ValueView::Collection(_) => return Err(AddError::WrongType),
     };
     let sum = number.checked_add(increment).ok_or(AddError::Overflow)?;
@@ -140,7 +142,7 @@ fn change_big<R>(entry: &mut Entry, change: impl FnOnce(&mut StringMut<'_>) -> R
     Edited { changed: string.is_changed(), result }
 }
 
-/// Copies a short string to a buffer, changes it there, and stores it again. Afterwards `OBJECT
+/// Copies a short or compressed string to a buffer, changes it there, and stores it again. Afterwards `OBJECT
 /// ENCODING` shows `raw`, even if `change` has changed nothing, as in Redis.
 fn change_short<R>(entry: &mut Entry, buffer: &mut Vec<u8>, change: impl FnOnce(&mut StringMut<'_>) -> R) -> Edited<R> {
     buffer.clear();

@@ -60,6 +60,7 @@ impl Keyspace<'_> {
     fn remove_live(&mut self, key: &Key<'_>) -> Option<OwnedEntry> {
         let place = self.find_live(key)?;
         let mut entry = self.shard_mut(key).remove(key, place);
+        entry.decompress();
         entry.clear_fill();
         Some(OwnedEntry { entry })
     }

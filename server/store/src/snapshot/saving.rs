@@ -216,7 +216,7 @@ impl Shard {
                         *bytes += entry.allocated().min(HEAVY);
                         return saving.keep(saved_db, slot, seed.hash(entry.key()), entry);
                     }
-                    *bytes += entry.allocated();
+                    *bytes += entry.plain_size();
                     visit(saved_db, slot, entry);
                 });
                 if cursor == 0 {

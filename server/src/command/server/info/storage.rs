@@ -33,6 +33,10 @@ pub(super) fn memory(report: &mut Report<'_>) {
     report.bytes("maxmemory_keys", share_of(limit));
     report.bytes("used_memory_keys", node.key_bytes());
     report.bytes("used_memory_loaded", node.store.bytes(EvictionScope::Loaded));
+    let compression = node.store.compression_stats();
+    report.field("compressed_entries", compression.entries);
+    report.field("compression_dictionaries", compression.dictionaries);
+    report.field("mem_compression_dictionaries", compression.dictionary_bytes);
     report.field("maxmemory_policy", node.reported_policy().as_str());
     fragmentation(report, used, resident);
     report.field("mem_not_counted_for_evict", 0);
