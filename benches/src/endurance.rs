@@ -60,7 +60,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         let (requests, waits) = load(&server, &dataset, options.minutes, &progress)?;
         let each = |bytes: u64| bytes as f64 / dataset.keys as f64;
         let (used, resident) = (each(server.memory_field("used_memory")?), each(server.process.resident_bytes()));
-        progress.step(format!("{name}: FLUSHALL ASYNC"))?;
+        progress.step(format!("{name}: FLUSHALL"))?;
         let flush = longest_wait_for_flush(&server)?.0;
         let [p999, slowest, flush] =
             [waits.quantile(0.999), waits.slowest(), flush].map(|wait| wait.as_secs_f64() * 1e3);
@@ -77,7 +77,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         options.minutes
     );
     println!(
-        "| server | million requests | allocated bytes per key | resident | GET, p99.9 ms | longest ms | longest during FLUSHALL ASYNC, ms |"
+        "| server | million requests | allocated bytes per key | resident | GET, p99.9 ms | longest ms | longest during FLUSHALL, ms |"
     );
     println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: |\n{}\n", rows.join("\n"));
     Ok(())

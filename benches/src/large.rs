@@ -31,6 +31,9 @@ pub(crate) struct Options {
     /// A second Forebay binary to compare with, in all tables except `requests`.
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
+    /// A valkey-server to compare with in the table `flush`, as `make bench` names it.
+    #[arg(long, env = "VALKEY_SERVER", value_name = "BINARY")]
+    valkey: Option<PathBuf>,
     /// Leave redis-server out of the tables `pressure` and `flush`.
     #[arg(long)]
     without_redis: bool,
@@ -42,7 +45,7 @@ enum Table {
     Requests,
     /// Memory and hit ratio at `maxmemory`, with values of mixed sizes.
     Pressure,
-    /// The wait of another client during and after FLUSHALL ASYNC.
+    /// The wait of another client during and after FLUSHALL.
     Flush,
     /// Processor time and wake-ups without requests.
     Idle,
@@ -61,7 +64,10 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         match table {
             Table::Requests => requests::run(options.divided_by)?,
             Table::Pressure => pressure::run(&servers)?,
-            Table::Flush => flush::run(&servers, options.divided_by)?,
+            Table::Flush => {
+                let valkey = options.valkey.iter().map(|binary| ("valkey-server", Kind::valkey(binary, 1)));
+                flush::run(&Vec::from_iter(valkey.chain(servers.iter().cloned())), options.divided_by)?;
+            }
             Table::Idle => idle::run(&binaries)?,
         }
         println!();

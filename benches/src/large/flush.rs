@@ -1,4 +1,4 @@
-//! Measures how long another client waits while a server empties itself by FLUSHALL ASYNC.
+//! Measures how long another client waits while a server empties itself by FLUSHALL.
 
 use std::time::{Duration, Instant};
 
@@ -27,14 +27,14 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 pub(super) fn run(servers: &[(&'static str, Kind)], divided_by: usize) -> Result<(), Failure> {
     let dataset = Dataset { kind: workload::Kind::Strings, value_bytes: VALUE_BYTES, keys: KEYS / divided_by };
     println!(
-        "| FLUSHALL ASYNC of {} keys | longest wait of another client in each round, ms | freed after, s |",
+        "| FLUSHALL of {} keys | longest wait of another client in each round, ms | freed after, s |",
         dataset.keys
     );
     println!("| --- | ---: | ---: |");
     for (name, kind) in servers {
         let (mut waits, mut slowest) = (Vec::new(), Duration::ZERO);
         for round in 1..=ROUNDS {
-            eprintln!("FLUSHALL ASYNC, round {round} of {ROUNDS}: {name}");
+            eprintln!("FLUSHALL, round {round} of {ROUNDS}: {name}");
             let mut server = Contender::start(name, kind)?;
             server.load_dataset(&dataset)?;
             let (wait, freed) = longest_wait_for_flush(&server)?;
@@ -46,12 +46,12 @@ pub(super) fn run(servers: &[(&'static str, Kind)], divided_by: usize) -> Result
     Ok(())
 }
 
-/// Sends FLUSHALL ASYNC. Returns the longest wait of another client, and the time until the values
+/// Sends FLUSHALL. Returns the longest wait of another client, and the time until the values
 /// are freed.
 pub(crate) fn longest_wait_for_flush(server: &Contender) -> Result<(Duration, Duration), Failure> {
     let probe = Probe::start(server.address(), ProbeRequests::single(&["GET", "missing"], b"$-1\r\n".len()));
     let began = Instant::now();
-    wire::ask(server.address(), "FLUSHALL ASYNC").map_err(Failure::Statistics)?;
+    wire::ask(server.address(), "FLUSHALL").map_err(Failure::Statistics)?;
     within(FREED, || server.memory_field("lazyfree_pending_objects").is_ok_and(|pending| pending == 0))?;
     let freed = began.elapsed();
     pause(AFTERMATH)?;

@@ -1,6 +1,7 @@
 //! Commands about whole databases.
 
 use forebay_resp::Reply;
+use forebay_store::EvictionScope;
 
 use crate::base::error::CommandError;
 use crate::command::call::spec::{Categories, Flags, Merge, Spec};
@@ -15,6 +16,10 @@ const HIDES_ROWS: &str =
     "ERR SWAPDB is not allowed with database 0, because other keys could then hide the rows of its read-only groups";
 
 const NO_SWAP: &str = "ERR SWAPDB is not allowed in cluster mode";
+
+/// Above this many bytes of entries, a flush frees them in the background unless it has SYNC.
+/// Freeing this much takes a few milliseconds.
+const FREED_AT_ONCE: u64 = 1 << 20;
 
 pub(crate) const TABLE: &[Spec] = &[
     Spec::new("dbsize", 1, Flags::READONLY.union(Flags::BORROWS_LOCKS).union(Flags::FAST), Categories::KEYSPACE)
@@ -80,10 +85,10 @@ fn flushall(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 }
 
 /// Empties `db`, or all databases if it is `None`. They are empty for all clients before the memory
-/// is freed. Without ASYNC, this thread frees it, without holding a lock.
+/// is freed. With SYNC, this thread frees it, without holding a lock.
 fn flush(call: &mut Call<'_>, db: Option<u16>) -> Result<Flow, CommandError> {
     let elsewhere = match call.args.len() {
-        1 => false,
+        1 => call.node.store.bytes(EvictionScope::Keys) + call.node.store.bytes(EvictionScope::Loaded) > FREED_AT_ONCE,
         2 if call.is(1, "SYNC") => false,
         2 if call.is(1, "ASYNC") => true,
         _ => return Err(CommandError::Syntax),
