@@ -198,6 +198,9 @@ fn sidecar() -> Command {
         let text = match setting.name {
             "origin" => "The database: postgres://HOST:PORT/DATABASE. It needs no user and no password",
             "postgres-port" => "The port for the application's connections",
+            "postgres-socket" => "A directory for a Unix socket of the Postgres port",
+            "origin-file" => "A file with the value of --origin",
+            "insecure" => "Trust the network: clients of other machines need no password or certificate",
             "bind" => "An IP address of the HTTP port and the metrics port",
             "http-port" => "Health checks at /health and /ready",
             "port-offset" => "Add this to all ports of the process, for a second sidecar on one machine",
