@@ -34,6 +34,8 @@ pub(crate) enum Failure {
     Miscounted { field: &'static str, counted: usize, expected: usize },
     #[error("a node did not exit with code 0 after SIGTERM. Its log:\n{0}")]
     NoExit(String),
+    #[error("the sample rows cannot be read: {0}")]
+    SampleRows(std::io::Error),
     #[error("the floor cannot serve: {0}")]
     Floor(std::io::Error),
     #[error("redis-benchmark failed: {0}")]

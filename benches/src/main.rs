@@ -103,7 +103,7 @@ const ALL: &[(&str, &str)] = &[
     ("Two worker threads", "compare --threads 2 --without-memcached --only get,set --pipelines 1,16,64"),
     ("Processor time under the load of redis-benchmark", "cross-check"),
     ("The default tests of redis-benchmark", "redis-benchmark"),
-    ("Memory of a key", "memory"),
+    ("Memory of a key, and the rows in a full cache", "memory"),
     ("Instructions and allocations of a request", "instructions"),
     ("Lock conflicts", "contention"),
     ("Plain clients of a cluster", "cluster"),

@@ -1,8 +1,12 @@
 //! Measures the memory of a key: the growth of a server's memory, divided by the number of keys.
+//! [`rows`] measures a full cache.
+
+mod rows;
+mod tables;
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use crate::contender::{Contender, Kind};
 use crate::failure::Failure;
@@ -11,9 +15,19 @@ use crate::load::workload::{self, Dataset};
 use crate::option_values::count;
 use crate::{forebay_binary, wire};
 
-/// Measures the memory of a key, by each server's own statistics and by its resident memory.
+/// Measures the memory of a key, by each server's own statistics and by its resident memory, and
+/// the rows that a full cache keeps.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Options {
+    /// Only this part.
+    #[arg(long, value_enum)]
+    only: Option<Part>,
+    /// The tables of the part `rows`.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = tables::Table::value_variants().to_vec())]
+    tables: Vec<tables::Table>,
+    /// The resident memory in the part `rows`, in MiB.
+    #[arg(long, value_delimiter = ',', default_values_t = [128, 1024], value_parser = count::<u64>())]
+    resident: Vec<u64>,
     /// Number of keys.
     #[arg(long, default_value_t = 1_000_000, value_parser = count::<usize>())]
     keys: usize,
@@ -32,6 +46,14 @@ pub(crate) struct Options {
     baseline: Option<PathBuf>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// The memory of a key that a client has written.
+    Keys,
+    /// The rows that Forebay and Valkey keep in the same memory.
+    Rows,
+}
+
 /// The memory of a process in bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct Footprint {
@@ -43,8 +65,18 @@ pub(crate) struct Footprint {
 /// The size of a value in the strings with a ttl and in the hashes.
 const SMALL_VALUE: usize = 8;
 
-/// Prints the table.
+/// Prints the tables.
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
+    if options.only != Some(Part::Rows) {
+        measure_keys(options)?;
+    }
+    if options.only != Some(Part::Keys) {
+        rows::run(&options.tables, &options.resident, options.valkey.as_deref().ok_or(Failure::NoValkey)?)?;
+    }
+    Ok(())
+}
+
+fn measure_keys(options: &Options) -> Result<(), Failure> {
     let mut contenders = vec![("redis-server", Kind::redis(1)), ("memcached", Kind::Memcached { threads: 1 })];
     if let Some(binary) = &options.valkey {
         contenders.push(("valkey-server", Kind::valkey(binary, 1)));
@@ -57,8 +89,8 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         "{} keys of 15 bytes; \"over\" is the memory beyond the bytes of key and value (for a hash: key, fields and values).\n",
         options.keys
     );
-    println!("| value | server | allocated bytes per key | over | resident bytes per key | over |");
-    println!("| --- | --- | ---: | ---: | ---: | ---: |");
+    println!("| value | server | allocated bytes per key | over | resident bytes per key | over | resident MiB |");
+    println!("| --- | --- | ---: | ---: | ---: | ---: | ---: |");
     for dataset in options.datasets() {
         for (name, kind) in &contenders {
             eprintln!("{}: {name}", describe(&dataset));
@@ -100,7 +132,11 @@ fn print(dataset: &Dataset, name: &'static str, kind: &Kind) -> Result<(), Failu
     let (used, resident) = (each(before.used, after.used), each(before.resident, after.resident));
     let own = dataset.bytes_each() as f64 / parts as f64;
     let (over, resident_over) = (used - own, resident - own);
-    println!("| {} | {name} | {used:.1} | {over:.1} | {resident:.1} | {resident_over:.1} |", describe(dataset));
+    println!(
+        "| {} | {name} | {used:.1} | {over:.1} | {resident:.1} | {resident_over:.1} | {} |",
+        describe(dataset),
+        after.resident >> 20
+    );
     Ok(())
 }
 
