@@ -30,13 +30,14 @@ type portNode struct {
 // A port is the Postgres port of a node or a sidecar.
 type port struct {
 	sql, metrics string
-	// Only for a sidecar.
+	// Only a sidecar has these two.
 	sidecar *process
+	link    *link
 }
 
 // The counters of a port.
 type counters struct {
-	hits, relayed, barriers, lateReads, unconfirmed int
+	hits, localHits, relayed, barriers, lateReads, unconfirmed int
 }
 
 func startCluster(t *testing.T, flags ...string) *cluster {
@@ -74,11 +75,11 @@ func (c *cluster) startSidecar(t *testing.T, name string, nodes ...*portNode) po
 	if nodes == nil {
 		nodes = c.nodes
 	}
-	p := port{sql: freePort(t), metrics: freePort(t)}
+	p := port{sql: freePort(t), metrics: freePort(t), link: &link{t: t}}
 	args := []string{binary(t), "sidecar", "--origin", databaseURL(c.postgres.port), "--bind", "127.0.0.1",
 		"--postgres-bind", "127.0.0.1", "--postgres-port", p.sql, "--metrics-port", p.metrics}
 	for _, n := range nodes {
-		args = append(args, "--cache", "redis://"+loopback(n.resp))
+		args = append(args, "--cache", "redis://"+p.link.to(loopback(n.resp)))
 	}
 	p.sidecar = newProcess(t, name, args...)
 	p.sidecar.start()
@@ -136,7 +137,7 @@ func (p port) counters() (counters, error) {
 	if err != nil {
 		return c, err
 	}
-	for name, counter := range map[string]*int{"hits": &c.hits, "relayed": &c.relayed,
+	for name, counter := range map[string]*int{"hits": &c.hits, "local_hits": &c.localHits, "relayed": &c.relayed,
 		"barriers": &c.barriers, "late_reads": &c.lateReads, "unconfirmed_commits": &c.unconfirmed} {
 		_, rest, _ := strings.Cut(metrics, "\nforebay_port_"+name+"_total ")
 		value, _, _ := strings.Cut(rest, "\n")

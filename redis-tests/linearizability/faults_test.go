@@ -48,6 +48,7 @@ var scenarios = []struct {
 	{"paused_feed", false, (*workload).pauseFeed},
 	{"node_kills_with_held_feed", false, (*workload).killNodeWithHeldFeed},
 	{"paused_sidecar", false, (*workload).pauseReaders},
+	{"partitioned_sidecar", false, (*workload).cutReadersOff},
 	{"paused_nodes", false, (*workload).pauseNode},
 }
 
@@ -205,11 +206,33 @@ func (w *workload) killNode(round int) {
 
 // pauseReaders stops the readers' sidecar while it has local copies and a lease.
 func (w *workload) pauseReaders(int) {
+	w.awaitLocalHit()
 	w.note("pausing the readers' sidecar")
 	w.readers.sidecar.signal(syscall.SIGSTOP)
 	w.awaitCommits()
 	w.note("resuming it")
 	w.readers.sidecar.signal(syscall.SIGCONT)
+}
+
+// cutReadersOff leaves the readers' sidecar running with its local copies, but without a node.
+func (w *workload) cutReadersOff(int) {
+	w.awaitLocalHit()
+	w.note("cutting the readers' sidecar off")
+	defer w.readers.link.cut()()
+	relayed := w.readers.mustCount(w.t).relayed
+	w.awaitCommits()
+	eventually(w.t, "Postgres answers the readers", func() bool {
+		return w.readers.mustCount(w.t).relayed >= relayed+hitsPerStep
+	})
+	w.note("healing its link")
+}
+
+// awaitLocalHit stops the writers meanwhile, because their commits drop the copies.
+func (w *workload) awaitLocalHit() {
+	w.permits.Store(0)
+	defer w.permits.Store(math.MaxInt64)
+	before := w.readers.mustCount(w.t).localHits
+	eventually(w.t, "the readers hit local copies", func() bool { return w.readers.mustCount(w.t).localHits > before })
 }
 
 // pauseNode cuts the readers' sidecar off from the node of its local copies in one of the rounds.
