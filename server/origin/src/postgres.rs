@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `session`, `exchange` | a connection, and the messages of one transaction |
 //! | `prepared` | the statements that a session keeps |
+//! | `profile_settings` | the settings of a learned query's loads |
 //! | `describe` | the types of a statement's parameters, and its columns |
 //! | `typing` | the casts that a query of an application lacks |
 //! | `parameter`, `spellings`, `context` | the texts that are valid for a type, and for a place in the query |
@@ -36,6 +37,7 @@ mod parameter;
 mod plan;
 mod planning;
 mod prepared;
+mod profile_settings;
 mod rows;
 mod session;
 mod spellings;
@@ -51,7 +53,7 @@ pub use estimate::LargeScan;
 pub use parameter::printed_uuid;
 pub(crate) use parameter::{is_printed_integer, is_printed_uuid};
 pub(crate) use plan::PostgresPlan;
-pub(crate) use prepared::Statement;
+pub(crate) use profile_settings::ProfileSettings;
 pub(crate) use session::PostgresConnector;
 pub use session::PostgresSession;
 pub use spellings::is_relative_time;

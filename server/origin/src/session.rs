@@ -13,7 +13,7 @@ use crate::group::pattern::{Captures, KeyPattern};
 use crate::learned::profile::Profile;
 use crate::load::results::{Oversize, Results};
 use crate::model::{self, ModelSession};
-use crate::postgres::Statement;
+use crate::postgres::ProfileSettings;
 use crate::postgres::{LargeScan, PostgresConnector, PostgresPlan, PostgresSession};
 use crate::sql::placeholder::Query;
 use crate::sqlite::{self, SqlitePlan, SqliteSession};
@@ -317,10 +317,10 @@ impl OriginSession {
         }
     }
 
-    /// Lets each exchange begin with these settings, until the next call.
-    pub(crate) fn use_settings(&mut self, settings: Option<&Arc<Statement>>) {
+    /// Gives each exchange these settings, until the next call.
+    pub(crate) fn use_settings(&mut self, settings: Option<&Arc<ProfileSettings>>) {
         if let OriginSession::Postgres(session) = self {
-            session.settings_of_profile = settings.cloned();
+            session.settings.wanted = settings.cloned();
         }
     }
 

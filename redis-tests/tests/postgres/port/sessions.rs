@@ -45,6 +45,38 @@ fn connections_with_different_settings_each_hit_their_own_results() {
 }
 
 #[test]
+fn settings_that_a_connection_has_kept_reach_no_other_load() {
+    const LOADS: u32 = 100;
+    const EVENTS: &str = "CREATE TABLE events (id int PRIMARY KEY, at timestamptz);
+        INSERT INTO events SELECT id, '2024-02-29 12:00+00' FROM generate_series(1, 9) id;";
+    let database = Database::start_with(&format!("{ITEMS}{TENANT}{EVENTS}"), &[("wal_level", "logical")]);
+    let stage = Stage::at(database, &["--queries", "--tables", "events", "--origin-pool-size", "1"]);
+    stage.learn_at_first_sight();
+    let sessions = [&[("TimeZone", "Asia/Tokyo"), ("search_path", "tenant")][..], &[("DateStyle", "German")], &[]];
+    let (mut redis, mut loaded) = (stage.node.connect(), 1);
+    let mut time_of_event = |id: usize| {
+        let row = redis.command(&format!("GET events:{id}")).words();
+        row.split_once(',').map(|(_, time)| time.to_owned()).expect("a row")
+    };
+    let usual = time_of_event(9);
+    for (round, settings) in sessions.into_iter().cycle().take(6).enumerate() {
+        let [mut client, mut direct] =
+            [stage.port.number, stage.database.port()].map(|it| Client::connect(it, settings));
+        for _ in 0..LOADS {
+            loaded += 1;
+            let sql =
+                format!("SELECT name, timestamptz '2024-02-29 12:00+00' FROM items WHERE id = 1 AND id < {loaded}");
+            assert_eq!(stage.port.await_hit(&mut client, &*sql).text(), direct.sql(&sql), "{settings:?}");
+        }
+        if round >= sessions.len() {
+            assert_eq!(time_of_event(round), usual, "after {settings:?}");
+        }
+    }
+    let statements = stage.database.statement_count("ROWS FROM");
+    assert!(statements < u64::from(loaded) * 3 / 4, "{statements} statements have applied settings");
+}
+
+#[test]
 fn a_session_that_steers_the_planner_gets_the_rows_of_its_own_plan() {
     let stage = Stage::start(ITEMS);
     let mut client = stage.port.connect();

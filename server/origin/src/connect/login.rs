@@ -224,13 +224,7 @@ impl Login {
 
     /// As [`Self::query`], but the row is empty if the server refuses the statement.
     pub(super) async fn try_query(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
-        match self.wire.query(sql).await {
-            Err(SessionError::Statement { .. }) => {
-                while self.wire.message().await?.tag != b'Z' {}
-                Ok(Vec::new())
-            }
-            answered => answered,
-        }
+        self.wire.try_query(sql).await
     }
 
     pub(crate) async fn close(self) {

@@ -157,6 +157,17 @@ impl Wire {
         }
     }
 
+    /// As [`Self::query`], but the row is empty if the server refuses the statement.
+    pub(crate) async fn try_query(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
+        match self.query(sql).await {
+            Err(SessionError::Statement { .. }) => {
+                while self.message().await?.tag != b'Z' {}
+                Ok(Vec::new())
+            }
+            answered => answered,
+        }
+    }
+
     /// The bytes of the next message.
     async fn frame(&mut self) -> io::Result<BytesMut> {
         let length = self.next_length().await?;

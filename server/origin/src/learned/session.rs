@@ -98,7 +98,7 @@ impl SessionFacts {
 }
 
 /// The names of the settings in a profile.
-pub(super) fn names() -> impl Iterator<Item = &'static str> {
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     SETTINGS.into_iter().chain(OF_EXTENSIONS.map(|(name, _)| name))
 }
 

@@ -22,7 +22,7 @@ use crate::load::memory::LoadMemory;
 use crate::load::results::{KeyProblem, QueryLimits, largest_batch};
 use crate::load::{LoadError, Value};
 use crate::logging::text::shortened;
-use crate::postgres::Statement;
+use crate::postgres::ProfileSettings;
 use crate::session::{LoadQuery, LoadedColumn, ManyQuery, MatchedKey, OriginSession, Plan, SessionError, SettingError};
 use crate::sql::placeholder::{Query, QueryError};
 use crate::status::{BATCH_SIZE_BOUNDS, GroupStatus};
@@ -48,8 +48,7 @@ pub struct GroupLoad {
     pub(crate) name: Arc<str>,
     kind: GroupKind,
     load: LoadQuery,
-    /// The statement that applies the settings of the group's profile.
-    pub(crate) settings: Option<Arc<Statement>>,
+    pub(crate) settings: Option<Arc<ProfileSettings>>,
     plan: Mutex<Option<(Instant, Arc<Plan>)>>,
     /// The types of the last plan. They outlast it, because they are needed during outages, too.
     pub(crate) key_types: ArcSwapOption<KeyTypes>,
@@ -82,7 +81,7 @@ impl GroupLoad {
             name: group.name.as_str().into(),
             kind: group.kind,
             load: load_query(group)?,
-            settings: group.profile.as_ref().map(|profile| Arc::new(Statement::new(profile.statement()))),
+            settings: group.profile.as_ref().map(|profile| Arc::new(ProfileSettings::new(profile))),
             plan: Mutex::new(None),
             key_types: ArcSwapOption::from_pointee(group.key_types.clone()),
             has_fixed_types: group.key_types.is_some(),

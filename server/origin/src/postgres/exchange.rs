@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use tokio::io::AsyncWriteExt;
 
 use super::prepared::{BINARY, Statement, TEXT};
+use super::profile_settings::SettingsChange;
 use super::session::{OTHER_SERVER, PostgresSession, milliseconds};
 use crate::connect::{Reported, texts};
 use crate::group::pattern::NULL;
@@ -139,11 +140,16 @@ impl PostgresSession {
     /// it returns [`Reply::End`] or an error.
     pub(super) async fn send(&mut self, steps: &[Step<'_>], limit: Duration) -> Result<(), ExchangeError> {
         let in_prelude = !steps.is_empty() && (self.prepared.is_none() || limit != self.timeout);
+        if !steps.is_empty()
+            && let Some(change) = self.settings.begin_exchange(in_prelude)
+        {
+            Box::pin(self.change_settings(change)).await.map_err(|error| io::Error::other(error.to_string()))?;
+        }
         let (mut messages, mut progress) = (BytesMut::with_capacity(USUAL_BYTES), Progress::default());
         if in_prelude {
             self.encode(Step::Run(&self.prelude, &[milliseconds(limit).into()]), &mut progress, &mut messages)?;
         }
-        let settings = self.settings_of_profile.as_deref().filter(|_| !steps.is_empty());
+        let settings = self.settings.statement(in_prelude).filter(|_| !steps.is_empty());
         if let Some(settings) = settings {
             self.encode(Step::Run(settings, &[]), &mut progress, &mut messages)?;
         }
@@ -181,6 +187,20 @@ impl PostgresSession {
             Message::ErrorResponse(error) => return Err(Box::pin(self.failed(Reported::of(&error))).await),
             _ => Reply::Other,
         })
+    }
+
+    /// After an error, or if the caller gives up, the session does not become ready.
+    async fn change_settings(&mut self, change: SettingsChange) -> Result<(), SessionError> {
+        self.progress = Some(Progress::default());
+        match change {
+            SettingsChange::Restore(sql) => drop(self.wire.query(&sql).await?),
+            SettingsChange::Keep(sql) => {
+                if self.wire.try_query(&sql).await?.is_empty() {
+                    self.settings.stop_keeping();
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn answers(&mut self, most_rows: usize) -> Result<Vec<Answer>, ExchangeError> {

@@ -1,11 +1,11 @@
 //! One connection to Postgres, for loads and writes.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::exchange::Progress;
 use super::prepared::{Prepared, Statement};
+use super::profile_settings::SessionSettings;
 use super::writes::ClockReading;
 use crate::connect::{Database, Purpose, Wire, classified};
 use crate::endpoint::Reached;
@@ -24,8 +24,7 @@ pub struct PostgresSession {
     /// Sets the statement timeout to `$1`, and applies the other settings, for one transaction. It
     /// returns no row.
     pub(super) prelude: Statement,
-    /// Applies the settings of the group that is being loaded, after the prelude.
-    pub(crate) settings_of_profile: Option<Arc<Statement>>,
+    pub(crate) settings: SessionSettings,
     /// `None` if a pooler may share the session. Otherwise the session itself has the settings.
     pub(super) prepared: Option<Prepared>,
     /// The exchange whose replies are not all read.
@@ -65,14 +64,16 @@ impl PostgresSession {
         let mut login = connector.database.log_in(purpose).await?;
         let (server, timeout, reached) = (login.server, connector.timeout, login.reached.take());
         let prelude = prelude(&login.settings, (server.is_proxied && !server.is_standby).then_some(&login.started));
+        let mut settings = SessionSettings::default();
         if !server.is_proxied {
+            settings = SessionSettings::keeping(login.settings.clone());
             login.configure(&[("statement_timeout", milliseconds(timeout))]).await.map_err(classified)?;
         }
         Ok(PostgresSession {
             wire: login.into_wire(),
             timeout,
             prelude,
-            settings_of_profile: None,
+            settings,
             prepared: (!server.is_proxied).then(Prepared::default),
             progress: None,
             clock: None,
