@@ -27,6 +27,10 @@ const READS_PER_HIT: u64 = 5;
 const READS_OF_WINDOW: u64 = 200;
 const POOR_WINDOWS: u32 = 2;
 
+/// A query with few hits stays if the application's own run takes this many times as long as a load. That
+/// happens if the application does not prepare a query that is slow to plan.
+const COST_PER_CHEAP_LOAD: u64 = 2;
+
 /// A window also ends when the query's reverse queries have taken this long, because a query with few reads
 /// can have many of them.
 const REVERSE_US_OF_WINDOW: u64 = 1_000_000;
@@ -412,12 +416,24 @@ impl Entry {
 
     /// The reason why a window is poor. In doubt, a hit saves the higher of the two known times.
     fn flaw_of(&self, window: &Usage) -> Option<String> {
+        let saved_by_loads = self.saved_by_loads(window);
         let saved_us = window.hits().saturating_mul(self.cost_us.max(self.least_load_us).unwrap_or_default());
-        if window.hits() * READS_PER_HIT < window.reads {
+        let saved_us = saved_us.saturating_add(saved_by_loads);
+        if window.hits() * READS_PER_HIT < window.reads && saved_by_loads == 0 {
             Some(format!("too few of its reads hit: {}", window.cause_of_misses()))
         } else {
             let reason = "finding its keys after changes costs the database more than its hits save";
             (saved_us < window.reverse_us).then(|| reason.to_owned())
+        }
+    }
+
+    /// The microseconds that the misses have saved, if their loads were cheap.
+    fn saved_by_loads(&self, usage: &Usage) -> u64 {
+        let relayed_us = usage.misses.saturating_mul(self.cost_us.unwrap_or_default());
+        if usage.loads > 0 && relayed_us / COST_PER_CHEAP_LOAD >= usage.load_us {
+            relayed_us - usage.load_us
+        } else {
+            0
         }
     }
 
@@ -435,6 +451,7 @@ impl Entry {
         };
         let Usage { misses, reverse_us, .. } = self.total;
         let saved_us = self.total.hits().saturating_mul(self.cost_us.or(self.least_load_us).unwrap_or_default());
+        let saved_us = saved_us.saturating_add(self.saved_by_loads(&self.total));
         let saved_ms = saved_us.checked_signed_diff(reverse_us + self.shared_us).unwrap_or_default() / 1000;
         let (digest, reason) = (digest.to_string(), reason.map(str::to_owned));
         ListedQuery { digest, sql: String::new(), hits: self.total.hits(), misses, saved_ms, reason }

@@ -200,7 +200,7 @@ fn the_list_has_the_saved_time_or_the_reason() {
 }
 
 #[test]
-fn the_saved_time_is_that_of_the_hits_without_forebays_own_work() {
+fn the_saved_time_is_that_of_hits_and_cheap_loads_without_forebays_own_work() {
     let mut leader = Leader::with(&["a", "b"]);
     let measured = Candidate { sql: "a".to_owned(), repeats: 1, refusal: None, cost_us: Some(2_000) };
     leader.registry.add_candidates(vec![(QueryDigest::of("a"), measured)], ROOM, leader.now);
@@ -210,7 +210,20 @@ fn the_saved_time_is_that_of_the_hits_without_forebays_own_work() {
     leader.read("b", &reads(110, 10));
     leader.registry.add_shared_work(Duration::from_millis(140));
     let saved = Vec::from_iter(leader.registry.list(ROOM, leader.now).iter().map(|it| it.saved_ms));
-    assert_eq!(saved, [200 - 30 - 70, 50 - 70]);
+    assert_eq!(saved, [200 + 15 - 30 - 70, 50 - 70]);
+}
+
+#[test]
+fn a_query_with_few_hits_stays_if_its_loads_are_much_cheaper_than_its_own_runs() {
+    let mut leader = Leader::with(&["slow to plan", "plain"]);
+    for (sql, cost_us) in [("slow to plan", 1_500), ("plain", 700)] {
+        let measured = Candidate { sql: sql.to_owned(), repeats: 1, refusal: None, cost_us: Some(cost_us) };
+        leader.registry.add_candidates(vec![(QueryDigest::of(sql), measured)], ROOM, leader.now);
+        for _ in 0..POOR_WINDOWS {
+            leader.read(sql, &reads(200, 190));
+        }
+    }
+    assert_eq!(leader.leaving(), ["plain"]);
 }
 
 #[test]
