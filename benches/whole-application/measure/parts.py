@@ -36,7 +36,8 @@ Fault = Callable[[Node], AbstractContextManager[None]]
 def measure_cost(comparison: Comparison, title: str, requests: list[Request], rate: float = 0) -> None:
     counters = comparison.sidecar.counters()
     before = {route: route.cpu_seconds() for route in comparison.routes}
-    processes = cpu_seconds_of_children(comparison.forebay.postgres.process.pid)
+    profiled = (comparison.reference, comparison.forebay)
+    processes = {route: cpu_seconds_of_children(route.postgres.process.pid) for route in profiled}
     tallies = comparison.play(requests, rate)
     cpu = {
         route: {name: (seconds - start[name]) / len(requests) for name, seconds in route.cpu_seconds().items()}
@@ -65,9 +66,12 @@ def measure_cost(comparison: Comparison, title: str, requests: list[Request], ra
         for route, tally in tallies.items()
     ]
     comparison.print(f"{title} (per request, {len(requests):,} requests)", rows)
-    uses = {use: seconds / len(requests) for use, seconds in cpu_by_use(comparison.forebay.postgres, processes).items()}
-    uses["Ended sessions, background work"] = cpu[comparison.forebay]["postgres"] - sum(uses.values())
-    comparison.print("Postgres' CPU time with Forebay", [{use: milliseconds(seconds) for use, seconds in uses.items()}])
+    rows = []
+    for route in profiled:
+        uses = {use: seconds / len(requests) for use, seconds in cpu_by_use(route.postgres, processes[route]).items()}
+        uses["Ended sessions, background work"] = cpu[route]["postgres"] - sum(uses.values())
+        rows.append({"Cache": route.cache, **{use: milliseconds(seconds) for use, seconds in uses.items()}})
+    comparison.print("Postgres' CPU time by its use", rows)
 
 
 def cpu_by_use(postgres: Postgres, before: dict[int, float]) -> dict[str, float]:
