@@ -47,6 +47,22 @@ fn local_hits_reach_neither_the_node_nor_postgres_and_count_for_their_query() {
 }
 
 #[test]
+fn the_read_after_a_load_is_local() {
+    let stage = Stage::start(ITEMS);
+    let sidecar = stage.sidecar();
+    let (port, mut client, mut id) = (sidecar.port, sidecar.port.connect(), 100);
+    port.await_local_hit(&mut client, READ);
+    // On a busy machine, a read can miss its lease or its barrier.
+    let is_local_at_once = || {
+        id += 1;
+        let (sql, before) = (format!("SELECT name FROM items WHERE id = {id}"), port.figure("local_hits_total"));
+        assert_eq!([client.sql(&sql), client.sql(&sql)], ["", ""]);
+        port.figure("local_hits_total") == before + 1
+    };
+    assert!(eventually(TIMEOUT, is_local_at_once));
+}
+
+#[test]
 fn each_kind_of_change_ends_a_copy_before_it_returns() {
     let stage = Stage::start(ITEMS);
     let (sidecar, proxy) = sidecar_behind_proxy(&stage);

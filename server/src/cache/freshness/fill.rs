@@ -82,6 +82,7 @@ impl LoadOutcome {
 #[derive(Default)]
 pub(crate) struct UsedOnce<'k> {
     keys: SmallVec<Key<'k>, 1>,
+    allows_stale: bool,
 }
 
 /// The rules for a value that is stored at `now`, or for a missing row if `exists` is false. `took`
@@ -207,7 +208,7 @@ pub(crate) fn use_once<'k>(
                     used_once.put(keyspace, key, loaded, *fill);
                     keyspace.count_stale(key);
                 }
-                LoadOutcome::Failed(error) if reads && error.is_unanswered() => allow_stale(keyspace),
+                LoadOutcome::Failed(error) if reads && error.is_unanswered() => used_once.allow_stale(keyspace),
                 LoadOutcome::Loaded { .. }
                 | LoadOutcome::OfReplica { .. }
                 | LoadOutcome::Present
@@ -217,10 +218,6 @@ pub(crate) fn use_once<'k>(
         }
     }
     used_once
-}
-
-fn allow_stale(keyspace: &mut Keyspace<'_>) {
-    keyspace.set_access(ReadOptions { allow_stale: true, ..keyspace.access() });
 }
 
 /// The error of a failed load of one of these keys, if there is one.
@@ -275,6 +272,16 @@ impl<'k> UsedOnce<'k> {
         let fence = keyspace.begin_load(key);
         with_value(loaded.value.as_ref(), |value| keyspace.fill(key, value, fill, &fence));
         self.keys.push(*key);
+    }
+
+    fn allow_stale(&mut self, keyspace: &mut Keyspace<'_>) {
+        keyspace.set_access(ReadOptions { allow_stale: true, ..keyspace.access() });
+        self.allows_stale = true;
+    }
+
+    /// False if the run sees only the entries that any other read would get.
+    pub(crate) fn has_passing_value(&self) -> bool {
+        self.allows_stale || !self.keys.is_empty()
     }
 
     /// Removes the values that were used once. A value that the run has changed stays, because it
