@@ -24,7 +24,7 @@ pub use crate::rule::spelling::Spelling;
 pub use crate::sasl::Sasl;
 pub use crate::session::{LoadedColumn, OriginSession, SessionError};
 pub use crate::sql::placeholder::{Query, QueryError, is_blank, pieces};
-pub use crate::sql::quoting::{Name, literal, quoted_name, replication_literal};
+pub use crate::sql::quoting::{Label, Name, literal, quoted_name, replication_literal};
 pub use crate::sql::search_path::{OWN_PATH, USE_OWN_PATH, USE_PATH_OF_LOADS};
 pub use crate::sqlite::file::OpenFile;
 pub use crate::sqlite::{connect_options, primary_code, session_error as sqlite_error};

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use forebay_origin::internals::{CatalogColumn, CatalogTable, ExclusionCause, Family, Name};
+use forebay_origin::internals::{CatalogColumn, CatalogTable, ExclusionCause, Family, Label};
 use forebay_origin::{Diagnostic, Exclusions};
 
 use super::PLACE;
@@ -40,7 +40,7 @@ pub(super) fn apply(exclusions: &Exclusions, relations: &mut [Relation]) -> Vec<
 pub(super) fn secrets(table: &Relation) -> Option<Diagnostic> {
     let secrets = || table.columns.iter().filter(|column| column.is_secret);
     let names = Vec::from_iter(secrets().map(|column| format!("`{}`", column.name))).join(" and ");
-    let first = format!("{}.{}", table.table_name(), Name(&secrets().next()?.name));
+    let first = format!("{}.{}", table.table_name(), Label(&secrets().next()?.name));
     let problem = format!("the values of `{}` lack {names}, which may be secret", table.table_name());
     Some(Diagnostic::unplaced(PLACE, problem, format!("add +{first} to --tables to serve it, or -{first} to confirm")))
 }

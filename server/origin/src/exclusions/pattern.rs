@@ -7,7 +7,7 @@ use std::str::FromStr;
 use super::table::CatalogTable;
 use crate::config::diagnostic::nearest;
 use crate::group::invalidation::Invalidation;
-use crate::sql::quoting::Name;
+use crate::sql::quoting::Label;
 
 /// A schema, a table and a column.
 const MAX_NAMES: usize = 3;
@@ -77,11 +77,11 @@ impl NamePattern {
         let columns = tables.iter().filter(|table| self.may_have_column(table)).flat_map(|table| &table.columns);
         let columns = Vec::from_iter(columns.map(|column| column.name.as_str()));
         if let Some(meant) = nearest(last, &columns) {
-            return Some(format!("the column {}", Name(meant)));
+            return Some(format!("the column {}", Label(meant)));
         }
         let tables = Vec::from_iter(tables.iter().map(|table| table.name.as_str()));
         let meant = names.find_map(|name| nearest(name, &tables).filter(|meant| meant != name))?;
-        Some(format!("the table {}", Name(meant)))
+        Some(format!("the table {}", Label(meant)))
     }
 }
 
@@ -107,7 +107,7 @@ pub fn split_names(text: &str, is_separator: fn(char) -> bool) -> Vec<&str> {
 /// The text has no `?`, so that a rule keeps its traces when the user adds or removes that mark.
 impl fmt::Display for NamePattern {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = self.names.iter().map(|name| name.as_ref().map_or("*".to_owned(), |name| Name(name).to_string()));
+        let names = self.names.iter().map(|name| name.as_ref().map_or("*".to_owned(), |name| Label(name).to_string()));
         out.write_str(&names.collect::<Vec<_>>().join("."))
     }
 }

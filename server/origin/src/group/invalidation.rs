@@ -24,7 +24,7 @@ use crate::group::pattern::{MAX_CAPTURES, MAX_PARAMETERS};
 use crate::rule::Lookup;
 use crate::rule::filter::Accepted;
 use crate::rule::naming::Refinement;
-use crate::sql::quoting::Name;
+use crate::sql::quoting::{Label, Name};
 
 /// A table whose changes invalidate keys of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -294,7 +294,7 @@ fn begins_name(sign: char) -> bool {
 impl fmt::Display for Invalidation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.table.fmt(out)?;
-        let mut captures: Vec<String> = self.columns.iter().map(|column| Name(column).to_string()).collect();
+        let mut captures: Vec<String> = self.columns.iter().map(|column| Label(column).to_string()).collect();
         for index in (0..MAX_PARAMETERS).filter(|index| self.open.has(*index)) {
             captures.insert(index.min(captures.len()), "*".to_owned());
         }
@@ -309,15 +309,15 @@ impl fmt::Display for Invalidation {
 impl fmt::Display for TableName {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.schema {
-            Some(schema) => write!(out, "{}.{}", Name(schema), Name(&self.name)),
-            None => Name(&self.name).fmt(out),
+            Some(schema) => write!(out, "{}.{}", Name(schema), Label(&self.name)),
+            None => Label(&self.name).fmt(out),
         }
     }
 }
 
 /// Writes names as a list in SQL, with commas between them.
 fn names(columns: &[String]) -> String {
-    columns.iter().map(|column| Name(column).to_string()).collect::<Vec<_>>().join(", ")
+    columns.iter().map(|column| Label(column).to_string()).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

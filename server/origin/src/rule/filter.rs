@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::sql::quoting::{Name, literal};
+use crate::sql::quoting::{Label, literal};
 
 /// A condition that a row must meet to affect any key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ impl Accepted {
 
 impl fmt::Display for Filter {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let column = Name(&self.column);
+        let column = Label(&self.column);
         let list = |texts: &BTreeSet<String>| texts.iter().map(|text| literal(text)).collect::<Vec<_>>().join(" or ");
         match &self.accepted {
             Accepted::Null => write!(out, "{column} is NULL"),

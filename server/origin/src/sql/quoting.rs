@@ -2,11 +2,37 @@
 
 use std::fmt;
 
-/// Writes a name as in SQL, with double quotes where its characters need them. A keyword gets no
-/// quotes, so use [`quoted_name`] where Postgres would read one.
+/// The words that `quote_ident` quotes in Postgres 18: those of `pg_get_keywords()` outside of category U.
+const KEYWORDS: &str = "\
+    all analyse analyze and any array as asc asymmetric authorization between bigint binary bit boolean both case \
+    cast char character check coalesce collate collation column concurrently constraint create cross \
+    current_catalog current_date current_role current_schema current_time current_timestamp current_user dec \
+    decimal default deferrable desc distinct do else end except exists extract false fetch float for foreign \
+    freeze from full grant greatest group grouping having ilike in initially inner inout int integer intersect \
+    interval into is isnull join json json_array json_arrayagg json_exists json_object json_objectagg json_query \
+    json_scalar json_serialize json_table json_value lateral leading least left like limit localtime \
+    localtimestamp merge_action national natural nchar none normalize not notnull null nullif numeric offset on \
+    only or order out outer overlaps overlay placing position precision primary real references returning right \
+    row select session_user setof similar smallint some substring symmetric system_user table tablesample then \
+    time timestamp to trailing treat trim true union unique user using values varchar variadic verbose when where \
+    window with xmlattributes xmlconcat xmlelement xmlexists xmlforest xmlnamespaces xmlparse xmlpi xmlroot \
+    xmlserialize xmltable";
+
+/// Writes a name for any place in SQL, with double quotes if its characters need them, or if it is a keyword.
 pub struct Name<'n>(pub &'n str);
 
+/// As [`Name`], but a keyword gets no quotes. It is for the place after a dot in SQL, and for names in
+/// Forebay's own settings and rules.
+pub struct Label<'n>(pub &'n str);
+
 impl fmt::Display for Name<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let is_keyword = KEYWORDS.split(' ').any(|keyword| keyword == self.0);
+        if is_keyword { out.write_str(&quoted_name(self.0)) } else { Label(self.0).fmt(out) }
+    }
+}
+
+impl fmt::Display for Label<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let begins = |sign: char| sign.is_ascii_lowercase() || sign == '_';
         let is_plain = self.0.starts_with(begins) && self.0.chars().all(|sign| begins(sign) || sign.is_ascii_digit());
@@ -41,6 +67,14 @@ mod tests {
         assert_eq!(Name("Price").to_string(), r#""Price""#);
         assert_eq!(Name(r#"a"b"#).to_string(), r#""a""b""#);
         assert_eq!(quoted_name("order"), r#""order""#);
+    }
+
+    #[test]
+    fn a_keyword_needs_quotes_unless_it_is_a_label() {
+        for keyword in ["all", "full", "position", "user", "xmltable"] {
+            assert_eq!([Name(keyword).to_string(), Label(keyword).to_string()], [quoted_name(keyword), keyword.into()]);
+        }
+        assert_eq!(Name("name").to_string(), "name");
     }
 
     #[test]

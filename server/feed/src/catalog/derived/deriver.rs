@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use forebay_origin::QueriesConfig;
-use forebay_origin::internals::{Name, SessionError};
+use forebay_origin::internals::{Label, SessionError};
 use forebay_origin::{Cause, Derived, Diagnostic, Feed, GroupConfig, Keying, SessionInputs, TableName};
 
 use super::analyzer::QueryAnalyzer;
@@ -245,7 +245,7 @@ impl Deriver {
         let Some(analysis) = self.analysis(group) else { return Vec::new() };
         let indexes = analysis.searched.iter().filter_map(|(table, columns)| {
             let statement = missing_index(table, columns)?;
-            let columns = columns.iter().map(|column| Name(column).to_string()).collect::<Vec<_>>().join(", ");
+            let columns = columns.iter().map(|column| Label(column).to_string()).collect::<Vec<_>>().join(", ");
             let problem = format!("`{table}` has no index on {columns}, so each reverse query reads the whole table");
             Some(
                 group

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use forebay_origin::Exclusions;
-use forebay_origin::internals::{Catalog, CatalogTable, ExclusionCause, Family, Name, SessionError, TABLE_ID};
+use forebay_origin::internals::{Catalog, CatalogTable, ExclusionCause, Family, Label, SessionError, TABLE_ID};
 
 use super::walk::Walked;
 
@@ -77,14 +77,14 @@ impl ExposureCheck {
         let Some(table) = of(Kinship::Own).pop() else { return Some("one of its tables was dropped".to_owned()) };
         let family = Family { table, ancestors: of(Kinship::Ancestor), descendants: of(Kinship::Descendant) };
         let (left_out, name) =
-            (self.exclusions.judge(&family), format!("{}.{}", Name(&table.schema), Name(&table.name)));
+            (self.exclusions.judge(&family), format!("{}.{}", Label(&table.schema), Label(&table.name)));
         if family.has_row_security() && !has_role {
             return Some(format!("its result depends on the role, because of the row-level security of {name}"));
         }
         let columns = left_out.columns.into_iter().filter(|(column, cause)| {
             read.is_none_or(|read| read.contains(column)) && !(has_role && *cause == ExclusionCause::Secret)
         });
-        let columns = columns.map(|(column, cause)| (format!("{name}.{}", Name(&column)), cause));
+        let columns = columns.map(|(column, cause)| (format!("{name}.{}", Label(&column)), cause));
         Some(match left_out.table.map(|cause| (name.clone(), cause)).into_iter().chain(columns).next()? {
             (column, ExclusionCause::Secret) => format!("it reads {column}, which looks like a secret"),
             (part, ExclusionCause::Named(rule) | ExclusionCause::Related(rule)) => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use forebay_origin::internals::{Accepted, Filter, Fold, Form, NULL, Name, Naming, Refinement, Spelling, quoted_name};
+use forebay_origin::internals::{Accepted, Filter, Fold, Form, Label, NULL, Naming, Refinement, Spelling, quoted_name};
 use forebay_origin::{Diagnostic, GroupConfig, Invalidation, Lookup, TableName};
 
 use super::kinds::RuleKind;
@@ -145,7 +145,7 @@ fn reverse_query(path: &Path, uses: &[Use]) -> (Vec<String>, String) {
     let columns: Vec<String> = columns.into_iter().cloned().collect();
     let column = |stage: usize, name: &String| match (stage, uses[path.usage].table().column(name)) {
         (0, Some(own)) => format!("(changed.c{}::{})", columns.partition_point(|other| other < name), own.cast),
-        _ => format!("t{stage}.{}", Name(name)),
+        _ => format!("t{stage}.{}", Label(name)),
     };
     let (mut outputs, mut elements) = (Vec::new(), String::new());
     for (index, (stage, (value, _))) in path.captures() {
@@ -214,7 +214,7 @@ fn sentence(group: &GroupConfig, rule: &Invalidation, path: &Path, uses: &[Use])
 }
 
 fn capture_in_words(Refinement { fixed, folds, .. }: &Refinement, path: &Path, index: usize) -> String {
-    let words = |value: &Value| match Name(&value.column) {
+    let words = |value: &Value| match Label(&value.column) {
         name if value.is_element() => format!("each of {name}"),
         name => value.sql(name.to_string()).replace("pg_catalog.", ""),
     };

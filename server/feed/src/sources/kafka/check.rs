@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use forebay_origin::internals::{Name, SessionError};
+use forebay_origin::internals::{Label, SessionError};
 use forebay_origin::{Diagnostic, KafkaConfig, TableName};
 use forebay_rows::kafka::message::Message;
 use forebay_rows::kafka::records::batches;
@@ -69,7 +69,7 @@ fn advice_on_old_rows(name: &TableName, table: &Table) -> Option<Diagnostic> {
         Some(column) => format!(
             "Debezium's old rows of `{name}` come without the column `{}`, so an update or a delete invalidates every key \
              of the group",
-            Name(column)
+            Label(column)
         ),
         None if !table.relevant.is_empty() && !table.has_complete_rows => format!(
             "Debezium does not get the old values of all columns of `{name}`, so every update invalidates keys, even if it \
