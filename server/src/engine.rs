@@ -39,7 +39,8 @@ pub use finish::{Loads, SleepTime, Wait};
 pub use local::release::Withheld;
 
 /// The most runs of one request. Each run after the first follows a load of the keys that the run
-/// before it missed. If the last run misses a key, too, the client gets the error `TRYAGAIN`.
+/// before it missed. If the last run misses a key, too, the client gets the error `TRYAGAIN`. A request gets
+/// further runs while each loads a key for the first time, as when its other keys are being evicted.
 const MAX_RUNS: usize = 5;
 
 /// The longest time that replies wait for replicas, and for the end of older copies on other

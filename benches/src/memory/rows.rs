@@ -180,17 +180,11 @@ impl<'r> Cache<'r> {
         self.call(vec!["CONFIG".to_owned(), "SET".to_owned(), name.to_owned(), value.to_string()]).map(drop)
     }
 
-    /// Repeats the request after `TRYAGAIN`. An MGET gets that if its keys are evicted while it loads others.
     fn call(&mut self, args: Vec<String>) -> Result<Reply, Failure> {
-        loop {
-            unless_interrupted()?;
-            let raw = self.client.call(&args).map_err(|error| Failure::Client(io::Error::other(error.to_string())))?;
-            match Reply::parse(&raw) {
-                reply if reply.is_error("TRYAGAIN") => eprintln!("{}", reply.words()),
-                reply if reply.is_error("") => return Err(Failure::Client(io::Error::other(reply.words()))),
-                reply => return Ok(reply),
-            }
-        }
+        unless_interrupted()?;
+        let raw = self.client.call(&args).map_err(|error| Failure::Client(io::Error::other(error.to_string())))?;
+        let reply = Reply::parse(&raw);
+        if reply.is_error("") { Err(Failure::Client(io::Error::other(reply.words()))) } else { Ok(reply) }
     }
 }
 

@@ -140,7 +140,9 @@ impl Engine {
                     session.now = self.node.clock.unix_millis();
                     self.begin(session, args, reply)
                 }
-                Wait::Loads(_) if !retries.another_run() => {
+                Wait::Loads(loads)
+                    if !retries.another_run() && !self.flights.advance(&loads.flights, &load_results) =>
+                {
                     // Between MULTI and EXEC, only EXEC waits for loads.
                     if session.is_queueing {
                         session.end_transaction();

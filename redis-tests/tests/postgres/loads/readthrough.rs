@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use forebay_redis_tests::connection::{Connection, encode};
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::port::client::Client;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};
@@ -56,6 +57,38 @@ fn the_misses_of_a_pipeline_are_one_query_without_a_batch_window() {
         pipeline_from_many(&server, 1, first..first + 50);
     }
     assert_eq!(database.statement_count("SELECT name FROM products"), 20);
+}
+
+#[test]
+fn an_mget_is_answered_although_its_cached_keys_leave_during_each_load() {
+    const KEYS: usize = 12;
+    const GATED: &str = r#"
+        [[group]]
+        name = "note"
+        key = "note:{id}"
+        load = "SELECT body FROM notes WHERE id = $1 AND pg_advisory_xact_lock_shared(id) IS NOT NULL"
+        as = "string"
+        ttl = "10m"
+    "#;
+    let database = Database::start(SCHEMA);
+    let server = Forebay::with_database(&database, GATED, &["--origin-load-timeout", "30s"]);
+    let (mut client, mut evictor, mut gate) =
+        (server.connect(), server.connect(), Client::connect(database.port(), &[]));
+    let mget = format!("MGET{}", String::from_iter((1..=KEYS).map(|id| format!(" note:{id}"))));
+    let notes = Reply::Array(vec![Reply::bulk("old"); KEYS]);
+    assert_eq!(client.command(&mget), notes);
+    gate.sql(&format!("SELECT pg_advisory_lock(id) FROM generate_series(1, {KEYS}) id"));
+    evictor.command("DEL note:1");
+    thread::scope(|scope| {
+        let reply = scope.spawn(|| client.command(&mget));
+        for id in 1..=KEYS {
+            let waiting = format!("SELECT count(*) FROM pg_locks WHERE objid = {id} AND NOT granted");
+            assert!(eventually(TIMEOUT, || gate.sql(&waiting) != "0"), "note:{id} is not loaded");
+            evictor.command(&format!("DEL note:{}", id + 1));
+            gate.sql(&format!("SELECT pg_advisory_unlock({id})"));
+        }
+        assert_eq!(reply.join().expect("the client has a reply"), notes);
+    });
 }
 
 #[test]

@@ -41,6 +41,7 @@ mod admission;
 mod rounds;
 mod sending;
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -178,10 +179,10 @@ impl Flights {
         let _waiting = Waiting(loads);
         let limit = self.inner.node.cache.load_timeout();
         let deadline = tokio::time::Instant::now() + limit;
-        let most_bytes = self.inner.node.settings.maxmemory.load(Relaxed) / SHARE_OF_REQUEST;
+        let most_bytes = self.most_bytes();
         let (mut landed, mut bytes) = (SmallVec::with_capacity(flights.len()), 0);
         for joined in flights {
-            let outcome = if most_bytes > 0 && bytes > most_bytes {
+            let outcome = if bytes > most_bytes {
                 LoadOutcome::Failed(Arc::new(LoadError::RequestTooLarge { limit: most_bytes as usize }))
             } else {
                 match joined.flight.outcome_by(deadline).await {
@@ -193,6 +194,20 @@ impl Flights {
             landed.push(LoadResult { key: joined.flight.key.clone(), outcome });
         }
         landed
+    }
+
+    /// True if the flights load a key that the request has not loaded yet, and it may hold further values.
+    pub(in crate::engine) fn advance(&self, flights: &[Joined], load_results: &[LoadResult]) -> bool {
+        let loaded: HashSet<&Bytes> = load_results.iter().map(|result| &result.key).collect();
+        let bytes: usize = load_results.iter().map(|result| result.outcome.bytes()).sum();
+        bytes as u64 <= self.most_bytes() && flights.iter().any(|joined| !loaded.contains(&joined.flight.key))
+    }
+
+    fn most_bytes(&self) -> u64 {
+        match self.inner.node.settings.maxmemory.load(Relaxed) / SHARE_OF_REQUEST {
+            0 => u64::MAX,
+            share => share,
+        }
     }
 
     /// Runs `work` as a task of its own, which continues if the caller stops waiting. `None` if the
