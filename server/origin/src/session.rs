@@ -330,6 +330,15 @@ impl OriginSession {
         Ok(session.own_rows(sql, &[]).await?.pop().unwrap_or_default())
     }
 
+    /// As [`Self::own_row`], for a query that depends on no setting. So the session keeps its own.
+    pub(crate) async fn own_row_with_any_settings(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
+        let OriginSession::Postgres(session) = self else { return self.own_row(sql).await };
+        session.settings.accepts_any = true;
+        let rows = session.own_rows(sql, &[]).await;
+        session.settings.accepts_any = false;
+        Ok(rows?.pop().unwrap_or_default())
+    }
+
     /// The last row of a query to Postgres.
     pub(crate) async fn last_row(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
         let OriginSession::Postgres(session) = self else { return Err(SessionError::unfit("this needs Postgres", "")) };

@@ -3,8 +3,9 @@
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::learned::LEARNING_TIME;
 use forebay_redis_tests::port::client::Client;
-use forebay_redis_tests::port::{Sidecar, Stage};
-use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::port::{Port, Sidecar, Stage};
+use forebay_redis_tests::process::{eventually, free_ports};
+use forebay_redis_tests::server::Forebay;
 
 use super::{ITEMS, READ};
 
@@ -49,16 +50,23 @@ fn settings_that_a_connection_has_kept_reach_no_other_load() {
     const LOADS: u32 = 100;
     const EVENTS: &str = "CREATE TABLE events (id int PRIMARY KEY, at timestamptz);
         INSERT INTO events SELECT id, '2024-02-29 12:00+00' FROM generate_series(1, 9) id;";
-    let database = Database::start_with(&format!("{ITEMS}{TENANT}{EVENTS}"), &[("wal_level", "logical")]);
-    let stage = Stage::at(database, &["--queries", "--tables", "events", "--origin-pool-size", "1"]);
+    const GROUP: &str = r#"
+        [[group]]
+        name = "event"
+        key = "event:{id}"
+        load = "SELECT at::text FROM events WHERE id = $1"
+        as = "string"
+        ttl = "10m"
+    "#;
+    // The login overrides this style, so the server's defaults are not those of the loads.
+    let defaults = [("wal_level", "logical"), ("datestyle", "German"), ("timezone", "UTC")];
+    let (database, [number]) = (Database::start_with(&format!("{ITEMS}{TENANT}{EVENTS}"), &defaults), free_ports());
+    let args = ["--queries", "--origin-pool-size", "1", "--postgres-port", &number.to_string()];
+    let node = Forebay::with_database(&database, GROUP, &args);
+    let stage = Stage { port: Port { number, metrics: node.ports().metrics }, node, database };
     stage.learn_at_first_sight();
-    let sessions = [&[("TimeZone", "Asia/Tokyo"), ("search_path", "tenant")][..], &[("DateStyle", "German")], &[]];
-    let (mut redis, mut loaded) = (stage.node.connect(), 1);
-    let mut time_of_event = |id: usize| {
-        let row = redis.command(&format!("GET events:{id}")).words();
-        row.split_once(',').map(|(_, time)| time.to_owned()).expect("a row")
-    };
-    let usual = time_of_event(9);
+    let sessions = [&[("TimeZone", "Asia/Tokyo"), ("search_path", "tenant")][..], &[("DateStyle", "SQL")], &[]];
+    let (mut redis, mut loaded) = (stage.node.connect(), 1_u32);
     for (round, settings) in sessions.into_iter().cycle().take(6).enumerate() {
         let [mut client, mut direct] =
             [stage.port.number, stage.database.port()].map(|it| Client::connect(it, settings));
@@ -69,7 +77,8 @@ fn settings_that_a_connection_has_kept_reach_no_other_load() {
             assert_eq!(stage.port.await_hit(&mut client, &*sql).text(), direct.sql(&sql), "{settings:?}");
         }
         if round >= sessions.len() {
-            assert_eq!(time_of_event(round), usual, "after {settings:?}");
+            let time = redis.command(&format!("GET event:{round}"));
+            assert_eq!(time.words(), "2024-02-29 12:00:00+00", "after {settings:?}");
         }
     }
     let statements = stage.database.statement_count("ROWS FROM");

@@ -185,6 +185,10 @@ impl Login {
         let search_path = with_schema.clone().unwrap_or(path);
         let result_settings = Arc::new(ResultSettings::read(&of_session, &search_path)?);
         let mut settings = Vec::from_iter(with_schema.map(|path| ("search_path", path)));
+        if let Some((_, order)) = date_style.split_once(',').filter(|_| !is_proxied && !date_style.starts_with("ISO")) {
+            // A session that has kept other settings returns to these.
+            settings.push(("DateStyle", format!("ISO,{order}")));
+        }
         for setting in purpose.of_primary.iter().flat_map(|it| it.to_apply(&result_settings, !is_proxied)) {
             settings.retain(|(name, _)| *name != setting.0);
             settings.push(setting);

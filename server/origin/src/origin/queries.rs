@@ -85,7 +85,7 @@ impl Origin {
             }
             let unreadable = || SessionError::unfit("the database's catalog cannot be read", "");
             let sql = format!("SELECT {IDENTITY}, {DEFAULTS}, ({HAZARDS_VERSION})");
-            let row = session.own_row(&sql).await?.try_into().map_err(|_| unreadable())?;
+            let row = session.own_row_with_any_settings(&sql).await?.try_into().map_err(|_| unreadable())?;
             let [identity, defaults, reloaded_at, clock, version]: [String; 5] = row;
             let hazards = match former.filter(|it| it.version == version && it.identity == identity) {
                 Some(former) => former.hazards.clone(),

@@ -136,8 +136,9 @@ impl PostgresSession {
         Ok(self.exchange(&steps).await?.pop().unwrap_or_default().rows)
     }
 
-    /// Sends the steps in one write. `limit` is the time limit of each. Call [`Self::reply`] until
-    /// it returns [`Reply::End`] or an error.
+    /// Sends the steps in one write, after a round trip if the session must change its settings.
+    /// `limit` is the time limit of each step. Call [`Self::reply`] until it returns [`Reply::End`]
+    /// or an error.
     pub(super) async fn send(&mut self, steps: &[Step<'_>], limit: Duration) -> Result<(), ExchangeError> {
         let in_prelude = !steps.is_empty() && (self.prepared.is_none() || limit != self.timeout);
         if !steps.is_empty()

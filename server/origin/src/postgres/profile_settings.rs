@@ -1,13 +1,15 @@
 //! Gives the loads of a learned query the settings of its [`Profile`].
 //!
-//! **Invariant.** *An exchange has the settings of its profile, or those of the login if it has no profile.*
+//! **Invariant.** *An exchange whose result depends on settings has those of its profile, or those
+//! of the login if it has no profile.*
 //!
 //! 1. An exchange begins with a statement that applies the profile until its transaction ends.
 //! 2. That statement costs Postgres as much as a small load. So after a run of exchanges with the same
 //!    settings, a session that no pooler shares *keeps* them, and omits the statement.
 //! 3. Before any other exchange, the session restores the login's settings. Keeping and restoring are
 //!    transactions of their own, because a rollback would undo them.
-//! 4. A role is never kept, so Postgres checks the login's membership in it for each load.
+//! 4. A profile that depends on its role is never kept, so Postgres checks the login's membership
+//!    in that role for each load.
 
 use std::sync::Arc;
 
@@ -17,7 +19,7 @@ use crate::learned::session::names;
 use crate::sql::quoting::literal;
 
 /// Keeping and restoring take a round trip each. So profiles that alternate keep nothing.
-const RUN_BEFORE_KEEPING: u32 = 16;
+const RUN_BEFORE_KEEPING: u32 = 8;
 
 /// A profile, and the statement that applies it to one transaction.
 #[derive(Debug)]
@@ -29,8 +31,10 @@ pub(crate) struct ProfileSettings {
 /// The settings of one session.
 #[derive(Default)]
 pub(crate) struct SessionSettings {
-    /// Those of the next exchange.
+    /// The settings that the next exchange needs.
     pub(crate) wanted: Option<Arc<ProfileSettings>>,
+    /// True while an exchange runs whose result depends on no setting.
+    pub(crate) accepts_any: bool,
     /// The values that differ from the session's defaults. `None` if the session must keep nothing.
     of_login: Option<Vec<(&'static str, String)>>,
     /// The id of the last exchange's statement, and the number of exchanges in a row with it.
@@ -59,7 +63,7 @@ impl SessionSettings {
 
     /// Counts an exchange with the wanted settings. The session must run the change, or be closed.
     pub(super) fn begin_exchange(&mut self, has_prelude: bool) -> Option<SettingsChange> {
-        let (of_login, wanted) = (self.of_login.as_ref()?, self.wanted.as_deref());
+        let (of_login, wanted) = (self.of_login.as_ref().filter(|_| !self.accepts_any)?, self.wanted.as_deref());
         let id = wanted.map(|wanted| wanted.statement.id);
         if std::mem::replace(&mut self.last, id) != id {
             self.run = 1;
