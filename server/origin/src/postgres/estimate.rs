@@ -9,7 +9,7 @@ use super::plan::{PostgresPlan, Wrapped};
 use super::session::PostgresSession;
 use crate::group::invalidation::TableName;
 use crate::session::{MatchedKey, SessionError};
-use crate::sql::quoting::Name;
+use crate::sql::quoting::quoted_name;
 
 /// The number of elements that the planner assumes for an array that it cannot see.
 const ASSUMED_KEYS: f64 = 10.0;
@@ -113,7 +113,9 @@ impl PostgresSession {
             let rows = self.own_rows(TABLE, &[schema.clone().into(), table.clone().into()]).await?;
             let pages = rows.first().and_then(|row| row.first()?.parse().ok()).unwrap_or_default();
             let is_compared = |name: &&String| {
-                ["", ")::text"].iter().any(|cast| filter.contains(&format!(".{}{cast} = ", Name(name))))
+                let is_in =
+                    |name: &str| ["", ")::text"].iter().any(|cast| filter.contains(&format!(".{name}{cast} = ")));
+                is_in(name) || is_in(&quoted_name(name))
             };
             let columns = rows.iter().filter_map(|row| row.get(1)).filter(is_compared).cloned().collect();
             let table = TableName { schema: Some(schema.clone()), name: table.clone() };

@@ -2,27 +2,21 @@
 
 use std::fmt;
 
-/// The words that `quote_ident` quotes in Postgres 18: those of `pg_get_keywords()` outside of category U.
+/// The reserved words of Postgres 18: the categories R and T of `pg_get_keywords()`.
 const KEYWORDS: &str = "\
-    all analyse analyze and any array as asc asymmetric authorization between bigint binary bit boolean both case \
-    cast char character check coalesce collate collation column concurrently constraint create cross \
-    current_catalog current_date current_role current_schema current_time current_timestamp current_user dec \
-    decimal default deferrable desc distinct do else end except exists extract false fetch float for foreign \
-    freeze from full grant greatest group grouping having ilike in initially inner inout int integer intersect \
-    interval into is isnull join json json_array json_arrayagg json_exists json_object json_objectagg json_query \
-    json_scalar json_serialize json_table json_value lateral leading least left like limit localtime \
-    localtimestamp merge_action national natural nchar none normalize not notnull null nullif numeric offset on \
-    only or order out outer overlaps overlay placing position precision primary real references returning right \
-    row select session_user setof similar smallint some substring symmetric system_user table tablesample then \
-    time timestamp to trailing treat trim true union unique user using values varchar variadic verbose when where \
-    window with xmlattributes xmlconcat xmlelement xmlexists xmlforest xmlnamespaces xmlparse xmlpi xmlroot \
-    xmlserialize xmltable";
+    all analyse analyze and any array as asc asymmetric authorization binary both case cast check collate \
+    collation column concurrently constraint create cross current_catalog current_date current_role current_schema \
+    current_time current_timestamp current_user default deferrable desc distinct do else end except false fetch \
+    for foreign freeze from full grant group having ilike in initially inner intersect into is isnull join lateral \
+    leading left like limit localtime localtimestamp natural not notnull null offset on only or order outer \
+    overlaps placing primary references returning right select session_user similar some symmetric system_user \
+    table tablesample then to trailing true union unique user using variadic verbose when where window with";
 
-/// Writes a name for any place in SQL, with double quotes if its characters need them, or if it is a keyword.
+/// Writes a name in SQL, with double quotes if its characters need them, or if it is reserved.
 pub struct Name<'n>(pub &'n str);
 
-/// As [`Name`], but a keyword gets no quotes. It is for the place after a dot in SQL, and for names in
-/// Forebay's own settings and rules.
+/// As [`Name`], but a reserved word gets no quotes. It is for the place after a dot in SQL, and for
+/// names in Forebay's own settings and rules.
 pub struct Label<'n>(pub &'n str);
 
 impl fmt::Display for Name<'_> {
@@ -71,10 +65,10 @@ mod tests {
 
     #[test]
     fn a_keyword_needs_quotes_unless_it_is_a_label() {
-        for keyword in ["all", "full", "position", "user", "xmltable"] {
+        for keyword in ["all", "full", "user", "with"] {
             assert_eq!([Name(keyword).to_string(), Label(keyword).to_string()], [quoted_name(keyword), keyword.into()]);
         }
-        assert_eq!(Name("name").to_string(), "name");
+        assert_eq!(Name("time").to_string(), "time");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use forebay_origin::internals::{Label, literal};
+use forebay_origin::internals::{Label, literal, quoted_name};
 
 use crate::catalog::tables::Table;
 
@@ -55,7 +55,7 @@ pub(super) fn skip(table: &Table) -> String {
 /// The condition that an update does not count. It compares bytes, so the types need no operator.
 pub(super) fn is_same(old: &str, new: &str, table: &Table) -> Option<String> {
     let row = |of: &str| {
-        let cells = table.columns.union(&table.relevant).map(|column| format!("{of}.{}", Label(column)));
+        let cells = table.columns.union(&table.relevant).map(|column| format!("{of}.{}", field(column)));
         format!("ROW({})::record", cells.collect::<Vec<_>>().join(", "))
     };
     (!table.every_update_counts).then(|| format!("{} *= {}", row(old), row(new)))
@@ -64,14 +64,19 @@ pub(super) fn is_same(old: &str, new: &str, table: &Table) -> Option<String> {
 /// An array with true for each of these columns that an update changes.
 pub(super) fn differ(old: &str, new: &str, columns: &[&String]) -> String {
     let differs = |column| format!("ROW({old}.{column})::record *<> ROW({new}.{column})::record");
-    format!("ARRAY[{}]", columns.iter().map(|column| differs(Label(column))).collect::<Vec<_>>().join(", "))
+    format!("ARRAY[{}]", columns.iter().map(|column| differs(field(column))).collect::<Vec<_>>().join(", "))
 }
 
 /// An array with the values of a row, as Postgres prints them.
 pub(super) fn values(row: &str, columns: &BTreeSet<String>) -> String {
     let values = columns.iter().map(|column| {
-        let value = format!("{row}.{}", Label(column));
+        let value = format!("{row}.{}", field(column));
         format!("CASE WHEN {value} IS NULL THEN NULL ELSE format('%s', {value}) END")
     });
     format!("ARRAY[{}]::text[]", values.collect::<Vec<_>>().join(", "))
+}
+
+/// A column's name after a dot. PL/pgSQL would take even `n.into` for the `INTO` of its statement.
+fn field(column: &str) -> String {
+    if column == "into" { quoted_name(column) } else { Label(column).to_string() }
 }
