@@ -38,9 +38,9 @@ pub use batch::{BATCH_REQUESTS, Keys as BatchKeys, Requests};
 pub use finish::{Loads, SleepTime, Wait};
 pub use local::release::Withheld;
 
-/// The most runs of one request. Each run after the first follows a load of the keys that the run
-/// before it missed. If the last run misses a key, too, the client gets the error `TRYAGAIN`. A request gets
-/// further runs while each loads a key for the first time, as when its other keys are being evicted.
+/// The most runs of one request, unless each further run loads a new key. Each run after the first
+/// follows a load of the keys that the run before it missed. If the last run misses a key, too, the
+/// client gets the error `TRYAGAIN`.
 const MAX_RUNS: usize = 5;
 
 /// The longest time that replies wait for replicas, and for the end of older copies on other

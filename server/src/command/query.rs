@@ -212,8 +212,8 @@ fn rows(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     let (value, mut digits) = (keyspace.read_string(key)?, Vec::new());
     let value = value.as_ref().map(|value| value.as_bytes(&mut digits));
     if let Some(result) = value.filter(|_| is_of_port) {
-        // A holder must not keep a value that the fence has rejected. Its invalidation could come too late.
-        if call.session.run.has_passing_value && call.arg(2) == OF_HOLDER {
+        // A holder must not keep such a value, because its invalidation could come too late.
+        if call.session.run.has_uncached_value && call.arg(2) == OF_HOLDER {
             call.reply.array(1);
         }
         call.reply.bulk(result);

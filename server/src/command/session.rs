@@ -109,7 +109,7 @@ pub(crate) struct RunState {
     pub(crate) is_nested: bool,
     /// True while a command may see a value that no later read gets: a loaded value that the store
     /// lacks, or an expired one after a failed load.
-    pub(crate) has_passing_value: bool,
+    pub(crate) has_uncached_value: bool,
     /// Set while a request runs that has waited for memory.
     pub(crate) reserve_ticket: Option<crate::keyspace::upkeep::reserve::MemoryTicket>,
     /// The results of the earlier runs of a request about scripts. `None` between requests.

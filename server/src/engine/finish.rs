@@ -141,7 +141,7 @@ impl Engine {
                     self.begin(session, args, reply)
                 }
                 Wait::Loads(loads)
-                    if !retries.another_run() && !self.flights.advance(&loads.flights, &load_results) =>
+                    if !retries.another_run() && !self.flights.load_new_key(&loads.flights, &load_results) =>
                 {
                     // Between MULTI and EXEC, only EXEC waits for loads.
                     if session.is_queueing {

@@ -279,8 +279,8 @@ impl<'k> UsedOnce<'k> {
         self.allows_stale = true;
     }
 
-    /// False if the run sees only the entries that any other read would get.
-    pub(crate) fn has_passing_value(&self) -> bool {
+    /// True if the run can see a value that other reads do not get from the store.
+    pub(crate) fn has_uncached_value(&self) -> bool {
         self.allows_stale || !self.keys.is_empty()
     }
 

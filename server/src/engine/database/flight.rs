@@ -196,8 +196,9 @@ impl Flights {
         landed
     }
 
-    /// True if the flights load a key that the request has not loaded yet, and it may hold further values.
-    pub(in crate::engine) fn advance(&self, flights: &[Joined], load_results: &[LoadResult]) -> bool {
+    /// True if the flights load a key that the request has not loaded yet, as when its cached keys
+    /// are being evicted. False if the request already holds too many bytes.
+    pub(in crate::engine) fn load_new_key(&self, flights: &[Joined], load_results: &[LoadResult]) -> bool {
         let loaded: HashSet<&Bytes> = load_results.iter().map(|result| &result.key).collect();
         let bytes: usize = load_results.iter().map(|result| result.outcome.bytes()).sum();
         bytes as u64 <= self.most_bytes() && flights.iter().any(|joined| !loaded.contains(&joined.flight.key))

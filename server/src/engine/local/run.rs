@@ -221,7 +221,7 @@ impl Engine {
         let keys = request.keys.unwrap_or_default();
         let used_once = (!load_results.is_empty()).then(|| {
             let used_once = self.use_once(keyspace, request, keys, load_results);
-            session.run.has_passing_value = used_once.has_passing_value();
+            session.run.has_uncached_value = used_once.has_uncached_value();
             used_once
         });
         let ran = self.call_handler(session, request, keyspace, reply);
@@ -230,7 +230,7 @@ impl Engine {
         }
         // After `remember`, so that a client that has just read the value is sent an invalidation.
         if let Some(used_once) = used_once {
-            session.run.has_passing_value = false;
+            session.run.has_uncached_value = false;
             used_once.remove(keyspace);
         }
         ran
