@@ -12,4 +12,5 @@ mod history;
 mod identity;
 mod migrations;
 mod quiet;
+mod reserved_words;
 pub(crate) mod sync;

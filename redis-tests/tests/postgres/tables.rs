@@ -128,25 +128,6 @@ fn triggers_report_changes_if_wal_level_is_not_logical() {
 }
 
 #[test]
-fn a_feed_a_role_a_schema_and_a_column_may_have_a_keyword_as_their_name() {
-    const KEYWORDS: &str = r#"CREATE ROLE "user" LOGIN REPLICATION; GRANT CREATE ON DATABASE postgres TO "user";
-        CREATE SCHEMA "order" AUTHORIZATION "user";
-        CREATE TABLE "order".items ("into" int PRIMARY KEY, name text); INSERT INTO "order".items VALUES (1, 'old');
-        ALTER TABLE "order".items OWNER TO "user";"#;
-    for (wal_level, feed) in [("logical", "wal"), ("replica", "notify")] {
-        let database = Database::start_with(KEYWORDS, &[("wal_level", wal_level)]);
-        let url = database.url().replace("postgres@", "user@");
-        let server = start(&url, &["--tables", "all", "--feed-name", "full"]);
-        server.await_feed(feed);
-        let mut client = server.connect();
-        assert_eq!(client.command("GET order.items:1"), Reply::bulk(r#"{"into":1,"name":"old"}"#));
-        database.sql(r#"UPDATE "order".items SET name = 'new'"#);
-        assert_eq!(client.command("FOREBAY.SYNC"), Reply::ok());
-        assert_eq!(client.command("GET order.items:1"), Reply::bulk(r#"{"into":1,"name":"new"}"#));
-    }
-}
-
-#[test]
 fn missing_replication_rights_lead_to_short_ttls_and_sql_in_the_log() {
     let database = Database::start(SCHEMA);
     let mut server = start(&as_reader(&database), &["--tables", "users"]);
