@@ -125,8 +125,8 @@ pub(crate) struct CatalogWatch {
     /// The result of [`OTHERS`] for these definitions.
     others_query: Option<Arc<str>>,
     checked: Option<Checked>,
-    /// The last times of analysis: of the probe, and of the probe with further columns.
-    analysed_at: [Vec<u8>; 2],
+    /// The last time of analysis, for each [`ProbeKind`].
+    analysed_at: [Vec<u8>; 3],
     /// The probes that have returned a new one.
     analyses: u64,
     /// As they were before the last query of [`VERSIONS`].
@@ -159,8 +159,19 @@ pub(crate) struct CatalogWatch {
 pub(crate) struct CatalogProbe {
     pub(crate) snapshot: Snapshot,
     analyses: u64,
+    has_signs: bool,
     /// The result of [`CatalogWatch::others_query`], if the probe has included it.
     pub(crate) others: Option<String>,
+}
+
+/// The statements that serve as a probe. Postgres analyses each on its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ProbeKind {
+    Plain,
+    /// With the further columns of a barrier.
+    Barrier,
+    /// The same without the signs, which take almost half of its time.
+    BarrierOfPorts,
 }
 
 /// The results of the last check.
@@ -171,6 +182,13 @@ struct Checked {
     versions: String,
     /// Snapshots see a commit a moment before it renews the probe. So one more check follows.
     has_commits: bool,
+}
+
+impl Checked {
+    /// True if no further probe is needed until the next commit.
+    fn is_final(&self) -> bool {
+        !self.has_commits && self.probe.has_signs
+    }
 }
 
 impl CatalogWatch {
@@ -204,31 +222,40 @@ impl CatalogWatch {
     }
 
     pub(crate) async fn probe(&mut self, control: &mut PgConnection) -> Result<CatalogProbe, SessionError> {
-        let row = sqlx::query(self.probe_query("")).fetch_one(control).await.map_err(session_error)?;
-        self.read_probe(&row, false)
+        let row =
+            sqlx::query(self.probe_query(ProbeKind::Plain, "")).fetch_one(control).await.map_err(session_error)?;
+        self.read_probe(&row, ProbeKind::Plain)
     }
 
     /// The probe's statement. `more` may have further columns, which begin with a comma, and a FROM.
-    pub(crate) fn probe_query(&self, more: &str) -> AssertSqlSafe<String> {
+    pub(crate) fn probe_query(&self, kind: ProbeKind, more: &str) -> AssertSqlSafe<String> {
         let own = "pg_catalog.pg_current_snapshot()::text, pg_catalog.timestamptz_send('now')";
-        AssertSqlSafe(format!("SELECT {own}, {SIGNS}{more} {}", self.probe_condition))
+        let signs = if kind == ProbeKind::BarrierOfPorts { "NULL::bool, NULL::text[], NULL::int[]" } else { SIGNS };
+        AssertSqlSafe(format!("SELECT {own}, {signs}{more} {}", self.probe_condition))
     }
 
-    /// Postgres analyses the probe with further columns on its own. If its time is the same as at
-    /// its last run, nothing was altered since any later check either.
-    pub(crate) fn read_probe(&mut self, row: &PgRow, has_more: bool) -> Result<CatalogProbe, SessionError> {
+    /// Each kind is compared with its own last run. The other kinds have run since then, so an unchanged
+    /// time of analysis also rules out an alteration after their runs.
+    pub(crate) fn read_probe(&mut self, row: &PgRow, kind: ProbeKind) -> Result<CatalogProbe, SessionError> {
         let (_, analysed_at, is_read_only, defaults, standbys): (&str, Vec<u8>, _, _, _) =
             FromRow::from_row(row).map_err(session_error)?;
-        let (snapshot, former) = (snapshot_of(row)?, &mut self.analysed_at[usize::from(has_more)]);
+        let (snapshot, former) = (snapshot_of(row)?, &mut self.analysed_at[kind as usize]);
         self.analyses += u64::from(*former != analysed_at);
         *former = analysed_at;
-        self.verifier.note_signs(SwitchoverSigns { is_read_only, defaults, standbys }, snapshot.xmax());
-        Ok(CatalogProbe { snapshot, analyses: self.analyses, others: None })
+        if let (Some(is_read_only), Some(defaults), Some(standbys)) = (is_read_only, defaults, standbys) {
+            self.verifier.note_signs(SwitchoverSigns { is_read_only, defaults, standbys }, snapshot.xmax());
+        }
+        Ok(CatalogProbe {
+            snapshot,
+            analyses: self.analyses,
+            has_signs: kind != ProbeKind::BarrierOfPorts,
+            others: None,
+        })
     }
 
     /// True if the feed must look up its tables now. The snapshot `now` was taken before this call.
     pub(crate) async fn is_due(&mut self, control: &mut PgConnection, now: &Snapshot) -> Result<bool, SessionError> {
-        if self.checked.as_ref().is_some_and(|it| it.probe.snapshot == *now && !it.has_commits) {
+        if self.checked.as_ref().is_some_and(|it| it.probe.snapshot == *now && it.is_final()) {
             return Ok(self.begins_catalog_read(false));
         }
         let probe = self.probe(control).await?;
@@ -269,7 +296,7 @@ impl CatalogWatch {
 
     /// True if the next check has work to do even if the database has committed nothing more.
     pub(crate) fn needs_check(&self) -> bool {
-        self.checked.as_ref().is_none_or(|checked| checked.has_commits)
+        self.checked.as_ref().is_none_or(|checked| !checked.is_final())
             || self.is_waiting() && Instant::now() >= self.next
     }
 

@@ -122,6 +122,10 @@ impl Barriers {
 }
 
 impl BarrierRequests {
+    pub(crate) fn has_open(&self) -> bool {
+        *self.requested.borrow() > self.answered
+    }
+
     /// Waits for an open request, and returns the number of the latest one. Dropping the future
     /// loses nothing.
     pub(crate) async fn next(&mut self) -> u64 {

@@ -19,7 +19,7 @@ use sqlx::{AssertSqlSafe, Row};
 use super::follow::Follower;
 use super::pump::Stream;
 use crate::catalog::tables::Scope;
-use crate::catalog::watch::CatalogProbe;
+use crate::catalog::watch::{CatalogProbe, ProbeKind};
 use crate::change::FeedPosition;
 use crate::runtime::context::End;
 use crate::runtime::open_transactions::OpenTransactions;
@@ -52,8 +52,8 @@ pub(super) struct AwaitedBarrier {
 impl Follower {
     /// Finds the barrier's position, and reports the gaps of commits before it.
     pub(super) async fn begin_barrier(&mut self, stream: &mut Stream, number: u64) -> Result<(), End> {
-        let read = stream.progress.read();
-        if std::mem::replace(&mut stream.read_at_barrier, read) == read && !self.context.verifier.needs_signs() {
+        let (read, needs_signs) = (stream.progress.read(), self.context.verifier.needs_signs());
+        if std::mem::replace(&mut stream.read_at_barrier, read) == read && !needs_signs {
             let snapshot = self.context.ask(server_state::snapshot(&mut stream.control)).await?;
             if stream.synced.as_ref().is_some_and(|synced| synced.covers(&snapshot)) {
                 self.check_catalog(stream, &snapshot).await?;
@@ -62,7 +62,8 @@ impl Follower {
                 return Ok(());
             }
         }
-        let (probe, behind, refusal) = match self.context.ask(probe_and_flush(stream)).await {
+        let kind = if needs_signs { ProbeKind::Barrier } else { ProbeKind::BarrierOfPorts };
+        let (probe, behind, refusal) = match self.context.ask(probe_and_flush(stream, kind)).await {
             Ok((probe, behind)) => (probe, behind, None),
             // For example, the role may not call a function. The feed itself still works.
             Err(refusal @ SessionError::Statement { .. }) => {
@@ -101,15 +102,16 @@ pub(super) async fn flush(control: &mut PgConnection) -> Result<(), SessionError
 }
 
 /// Also returns the position that the stream must reach.
-async fn probe_and_flush(stream: &mut Stream) -> Result<(CatalogProbe, FeedPosition), SessionError> {
+async fn probe_and_flush(stream: &mut Stream, kind: ProbeKind) -> Result<(CatalogProbe, FeedPosition), SessionError> {
     let (catalog, synced) = (&mut stream.checks.catalog, stream.synced.as_ref());
     let others = catalog.others_query(&mut stream.control).await?;
     let more = format!(
         ", inserted::text, CASE WHEN {HAS_COMMITS} THEN ({others}) END, CASE WHEN {HAS_COMMITS} THEN {FLUSH} END {END_OF_LOG}"
     );
-    let query = sqlx::query(catalog.probe_query(&more)).bind(synced.map(|synced| synced.printed()).unwrap_or_default());
+    let query =
+        sqlx::query(catalog.probe_query(kind, &more)).bind(synced.map(|synced| synced.printed()).unwrap_or_default());
     let row = query.fetch_one(&mut stream.control).await.map_err(session_error)?;
-    let mut probe = catalog.read_probe(&row, true)?;
+    let mut probe = catalog.read_probe(&row, kind)?;
     probe.others = row.try_get(row.len() - 2).map_err(session_error)?;
     let is_covered = synced.is_some_and(|synced| synced.covers(&probe.snapshot));
     let inserted: &str = row.try_get(row.len() - 3).map_err(session_error)?;

@@ -32,6 +32,10 @@ const CONFIRMATIONS_PER_CHECK: u32 = 4;
 /// shuts down closes that connection first, and then sends the rest of its log.
 const LAST_READ: Duration = Duration::from_secs(1);
 
+/// Before a barrier begins, the feed reads up to this many messages that have already arrived. Their
+/// changes then take effect during the barrier's query, and not after it.
+const MESSAGES_BEFORE_BARRIER: usize = 32;
+
 /// A running stream with its two connections.
 pub(super) struct Stream {
     /// The connection for queries.
@@ -112,8 +116,10 @@ impl Follower {
         let (queue, verifier) = (self.context.queue.clone(), Arc::clone(&self.context.verifier));
         let mut moved = std::pin::pin!(verifier.moved());
         let mut closed = std::pin::pin!(self.context.closing.clone().cancelled_owned());
+        let mut overtaking = 0;
         loop {
             let weight = self.weight_of_next(stream);
+            let may_receive = stream.pending.is_none() && overtaking < MESSAGES_BEFORE_BARRIER;
             let may_confirm = Instant::now() >= stream.next_confirmation;
             tokio::select! {
                 // The rare events are first, so that a busy stream does not delay them.
@@ -146,16 +152,18 @@ impl Follower {
                 room = queue.room_for(weight.unwrap_or_default()), if weight.is_some() => {
                     self.send(room?, stream);
                 }
-                number = self.context.barriers.next(), if stream.barrier.is_none() => {
-                    let begun = self.begin_barrier(stream, number).await;
-                    self.after_queries(begun, stream).await?;
-                }
-                received = stream.session.receive(), if stream.pending.is_none() => {
+                received = stream.session.receive(), if may_receive => {
+                    overtaking += usize::from(stream.barrier.is_none() && self.context.barriers.has_open());
                     self.take(received?, stream).await?;
                     stream.checks.needs_old_rows |= self.context.identities.note_updates(stream.transactions.take_updated().into_iter());
                     if stream.transactions.take_alteration() {
                         watching.reset_immediately();
                     }
+                }
+                number = self.context.barriers.next(), if stream.barrier.is_none() => {
+                    overtaking = 0;
+                    let begun = self.begin_barrier(stream, number).await;
+                    self.after_queries(begun, stream).await?;
                 }
             }
             self.renew_stream(stream).await?;
