@@ -2,7 +2,7 @@
 //! ([`crate::cache::groups`]) have changed.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, fence};
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, fence};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::Keyspace;
@@ -34,8 +34,8 @@ pub enum Role {
 /// is in the same byte as the role, so an ordinary slot costs requests nothing more.
 pub struct Roles {
     by_slot: Box<[AtomicU8]>,
-    /// For each slot, see [`Self::was_searched`].
-    searched: Box<[AtomicBool]>,
+    /// See [`Self::searched`].
+    searched: Box<[AtomicU8]>,
     /// The number of slots that this node does not serve.
     unserved: AtomicUsize,
     /// How often slots have been marked for revalidation.
@@ -52,7 +52,7 @@ impl Roles {
     pub fn all(role: Role) -> Roles {
         Roles {
             by_slot: (0..SLOT_COUNT).map(|_| AtomicU8::new(role as u8)).collect(),
-            searched: (0..SLOT_COUNT).map(|_| AtomicBool::new(role.serves())).collect(),
+            searched: (0..SLOT_COUNT / 8).map(|_| AtomicU8::new(if role.serves() { u8::MAX } else { 0 })).collect(),
             unserved: AtomicUsize::new(if role.serves() { 0 } else { SLOT_COUNT.into() }),
             revalidations: AtomicU64::new(0),
             moved_at: AtomicU64::new(0),
@@ -141,7 +141,9 @@ impl Roles {
             }
             _ => {}
         }
-        self.searched[usize::from(slot)].fetch_and(role.serves(), Relaxed);
+        if !role.serves() {
+            self.searched[usize::from(slot / 8)].fetch_and(!(1 << (slot % 8)), Relaxed);
+        }
         let byte = &self.by_slot[usize::from(slot)];
         byte.store(role as u8 | byte.load(Relaxed) & NEEDS_REVALIDATION, Relaxed);
     }
@@ -161,12 +163,13 @@ impl Roles {
     /// Notes that the slot was revalidated. `_locked` as with [`Self::assign`].
     pub fn clear(&self, _locked: &mut Keyspace<'_>, slot: u16) {
         self.by_slot[usize::from(slot)].fetch_and(!NEEDS_REVALIDATION, Relaxed);
-        self.searched[usize::from(slot)].store(self.get(slot).serves(), Relaxed);
+        self.searched[usize::from(slot / 8)].fetch_or(u8::from(self.get(slot).serves()) << (slot % 8), Relaxed);
     }
 
-    /// True if the slot was revalidated since this node began to serve it, or was empty then.
-    pub fn was_searched(&self, slot: u16) -> bool {
-        self.searched[usize::from(slot)].load(Relaxed)
+    /// A bitmap of the served slots that were revalidated since this node began to serve them, or were
+    /// empty then.
+    pub fn searched(&self) -> Vec<u8> {
+        self.searched.iter().map(|slots| slots.load(Relaxed)).collect()
     }
 
     /// How often slots have been marked. If the number is the same under two successive locks of a

@@ -113,14 +113,7 @@ pub fn list(cache: &Cache, xid: Option<Xid>, parts: &[&[u8]], reply: &mut Reply)
         group_index_of(part).is_none_or(|group| has_whole_group_index(cache, group, hasher.hash_one(*part)))
     });
     let index = index.lock();
-    let mut covered = vec![0; usize::from(SLOT_COUNT / 8)];
-    for slot in (0..SLOT_COUNT).filter(|slot| cache.core.roles.get(*slot).serves()) {
-        // A node without an origin loads nothing, and revalidates no slot.
-        if !cache.core.roles.was_searched(slot) && cache.origin.is_some() {
-            return Err(CommandError::text("TRYAGAIN the node still searches the slots that it has taken over"));
-        }
-        covered[usize::from(slot / 8)] |= 1 << (slot % 8);
-    }
+    let covered = covered_slots(cache)?;
     let members = parts.iter().flat_map(|part| index.of_part(hasher.hash_one(*part)));
     let keys: Vec<&[u8]> = members.map(|(_, key)| &**key).take(MAX_KEYS_OF_TRANSACTION + 1).collect();
     if !is_complete || keys.len() > MAX_KEYS_OF_TRANSACTION {
@@ -134,6 +127,21 @@ pub fn list(cache: &Cache, xid: Option<Xid>, parts: &[&[u8]], reply: &mut Reply)
         reply.bulk(&[&[KEY], key].concat());
     }
     Ok(())
+}
+
+/// The bitmap of the served slots.
+fn covered_slots(cache: &Cache) -> Result<Vec<u8>, CommandError> {
+    let roles = &cache.core.roles;
+    // A node without an origin loads nothing, and revalidates no slot.
+    if cache.origin.is_none() {
+        let byte = |first: u16| (0..8).map(|bit| u8::from(roles.get(first + bit).serves()) << bit).sum();
+        return Ok((0..SLOT_COUNT).step_by(8).map(byte).collect());
+    }
+    let searched = roles.searched();
+    if searched.iter().map(|slots| slots.count_ones() as usize).sum::<usize>() < roles.served() {
+        return Err(CommandError::text("TRYAGAIN the node still searches the slots that it has taken over"));
+    }
+    Ok(searched)
 }
 
 /// True if the group index has each key of the group.
