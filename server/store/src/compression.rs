@@ -1,7 +1,8 @@
 //! Compression of loaded strings while memory is short, so that fewer of them are evicted.
 //!
 //! A row hardly compresses alone, but all rows of a group have the same shape. So the store learns
-//! a zstd dictionary from each group's rows ([`learning`]). A [`Compressor`] walks through the
+//! a dictionary from each group's rows ([`learning`]), for zstd and for a code of its own ([`rows`]).
+//! A [`Compressor`] walks through the
 //! store, takes the samples, and compresses the entries ([`walk`]). New entries are compressed when
 //! they are stored. An entry that is read often becomes plain again ([`hot`]).
 //!
@@ -14,6 +15,7 @@
 mod codec;
 mod hot;
 mod learning;
+mod rows;
 mod walk;
 
 use std::collections::HashMap;

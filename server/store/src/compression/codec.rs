@@ -1,11 +1,14 @@
-//! zstd, with or without a dictionary. Compressed bytes are the plain length as a varint, and a
-//! frame without its magic number and its optional fields.
+//! Compresses a string with zstd, with or without a dictionary, or with the dictionary's [`RowCode`].
+//!
+//! Compressed bytes begin with a varint: twice the plain length, plus 1 for the row code. zstd's
+//! frame has neither its magic number nor its optional fields.
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
 use zstd_safe::{CCtx, CDict, CParameter, CompressionLevel, DCtx, DDict, DParameter, FrameFormat, zstd_sys};
 
+use super::rows::{LONGEST_ROW, RowCode};
 use crate::varint::{put_number, take_number};
 
 /// Level 3 saves a row about 4 bytes more, but its tables take several times the memory.
@@ -17,18 +20,26 @@ pub(super) const MIN_SAVING: usize = 8;
 /// The size of a dictionary. Twice as much saves a row only one byte more.
 const DICTIONARY_BYTES: usize = 16 << 10;
 
+/// A dictionary has a row code only if that takes at most this percentage of zstd's bytes.
+const ROW_CODE_PERCENT: usize = 90;
+
 thread_local! {
     static COMPRESSOR: RefCell<CCtx<'static>> = RefCell::new(compressor());
     static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(decompressor());
 }
 
 /// The part of a dictionary that decompresses.
-pub(crate) struct Dictionary(DDict<'static>);
+pub(crate) struct Dictionary {
+    zstd: DDict<'static>,
+    rows: Option<RowCode>,
+}
 
 /// A dictionary with the tables that compress.
 pub(super) struct Encoder {
     tables: CDict<'static>,
     dictionary: Arc<Dictionary>,
+    /// zstd's usual ratio of compressed to plain bytes. If the row code does better, zstd is not tried.
+    zstd_share: f64,
 }
 
 /// A compressed string.
@@ -40,7 +51,7 @@ pub(crate) struct Compressed<'a> {
 
 impl Dictionary {
     pub(super) fn allocated(&self) -> usize {
-        self.0.sizeof()
+        self.zstd.sizeof() + self.rows.as_ref().map_or(0, RowCode::allocated)
     }
 }
 
@@ -77,10 +88,15 @@ impl Encoder {
         };
         // An error is a number near `usize::MAX`.
         let dictionary = dictionary.get(..length)?;
-        Some(Encoder {
-            tables: CDict::try_create(dictionary, LEVEL)?,
-            dictionary: Arc::new(Dictionary(DDict::try_create(dictionary)?)),
-        })
+        let (tables, zstd) = (CDict::try_create(dictionary, LEVEL)?, DDict::try_create(dictionary)?);
+        let short = Vec::from_iter(each_value(samples, lengths).filter(|sample| sample.len() <= LONGEST_ROW));
+        let size = |compress: &dyn Fn(&[u8]) -> Option<Vec<u8>>| -> usize {
+            short.iter().map(|sample| compress(sample).map_or(sample.len(), |bytes| bytes.len())).sum()
+        };
+        let with_zstd = size(&|sample| compress_with(sample, Some(&tables)));
+        let pays = |code: &RowCode| size(&|sample| encode_row(sample, code)) * 100 <= with_zstd * ROW_CODE_PERCENT;
+        let (rows, zstd_share) = (RowCode::learn(&short).filter(pays), with_zstd as f64 / size(&|_| None) as f64);
+        Some(Encoder { tables, dictionary: Arc::new(Dictionary { zstd, rows }), zstd_share })
     }
 
     pub(super) fn dictionary(&self) -> &Arc<Dictionary> {
@@ -94,22 +110,30 @@ impl Encoder {
 
     /// As [`compress`], with the dictionary.
     pub(super) fn compress(&self, plain: &[u8]) -> Option<Vec<u8>> {
-        compress_with(plain, Some(&self.tables))
+        let code = self.dictionary.rows.as_ref().filter(|_| plain.len() <= LONGEST_ROW);
+        match code.and_then(|code| encode_row(plain, code)) {
+            Some(row) if row.len() as f64 <= plain.len() as f64 * self.zstd_share => Some(row),
+            row => compress_with(plain, Some(&self.tables)).into_iter().chain(row).min_by_key(Vec::len),
+        }
     }
 }
 
 impl Compressed<'_> {
     /// The length of the plain string.
     pub(crate) fn len(self) -> usize {
-        self.split().0
+        self.split().0 / 2
     }
 
     #[inline(never)]
     pub(crate) fn to_vec(self) -> Vec<u8> {
-        let (len, frame) = self.split();
+        let (head, frame) = self.split();
+        let len = head / 2;
+        if head % 2 == 1 {
+            return self.dictionary.and_then(|it| it.rows.as_ref()).expect(OWN_BYTES).decode(frame, len);
+        }
         let mut plain = Vec::with_capacity(len);
         let written = DECOMPRESSOR.with_borrow_mut(|context| match self.dictionary {
-            Some(dictionary) => context.decompress_using_ddict(&mut plain, frame, &dictionary.0),
+            Some(dictionary) => context.decompress_using_ddict(&mut plain, frame, &dictionary.zstd),
             None => context.decompress(&mut plain, frame),
         });
         assert_eq!(written, Ok(len), "{OWN_BYTES}");
@@ -131,7 +155,7 @@ pub(crate) fn compress(plain: &[u8]) -> Option<Vec<u8>> {
 
 fn compress_with(plain: &[u8], tables: Option<&CDict<'_>>) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(plain.len());
-    put_number(&mut bytes, plain.len() as u64);
+    put_number(&mut bytes, 2 * plain.len() as u64);
     let mut frame = std::io::Cursor::new(&mut bytes);
     frame.set_position(frame.get_ref().len() as u64);
     // zstd fails if the frame does not fit.
@@ -139,7 +163,23 @@ fn compress_with(plain: &[u8], tables: Option<&CDict<'_>>) -> Option<Vec<u8>> {
         Some(tables) => context.compress_with_cdict(&mut frame, plain, tables),
         None => context.compress2(&mut frame, plain),
     });
-    (written.is_ok() && bytes.len() <= plain.len() - plain.len() / MIN_SAVING).then_some(bytes)
+    (written.is_ok() && saves_enough(plain, &bytes)).then_some(bytes)
+}
+
+fn encode_row(plain: &[u8], code: &RowCode) -> Option<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(plain.len());
+    put_number(&mut bytes, 2 * plain.len() as u64 + 1);
+    code.encode(plain, &mut bytes);
+    saves_enough(plain, &bytes).then_some(bytes)
+}
+
+fn saves_enough(plain: &[u8], compressed: &[u8]) -> bool {
+    compressed.len() <= plain.len() - plain.len() / MIN_SAVING
+}
+
+/// Values with these lengths, which stand one behind the other.
+pub(super) fn each_value<'v>(mut values: &'v [u8], lengths: &[usize]) -> impl Iterator<Item = &'v [u8]> {
+    lengths.iter().filter_map(move |length| values.split_off(..*length))
 }
 
 fn compressor() -> CCtx<'static> {

@@ -8,9 +8,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::Compression;
-use super::codec::{Encoder, MIN_SAVING};
+use super::codec::{Encoder, MIN_SAVING, each_value};
 
-/// A group gets its own dictionary, which takes about 110 KB, from this many plain bytes on. It
+/// A group gets its own dictionary, which takes about 150 KB, from this many plain bytes on. It
 /// returns to the shared dictionary below a half of that.
 const OWN_BYTES: usize = 4 << 20;
 
@@ -213,7 +213,7 @@ impl Samples {
 }
 
 /// The bytes that entries would need for these values, which stand one behind the other.
-fn compressed_size(encoder: &Encoder, mut values: &[u8], lengths: &[usize]) -> usize {
-    let values = lengths.iter().filter_map(|length| values.split_off(..*length));
+fn compressed_size(encoder: &Encoder, values: &[u8], lengths: &[usize]) -> usize {
+    let values = each_value(values, lengths);
     values.map(|value| encoder.compress(value).map_or(value.len(), |bytes| bytes.len() + size_of::<usize>())).sum()
 }

@@ -142,6 +142,14 @@ fn compressed_node() -> Node {
 }
 
 #[test]
+fn json_rows_get_a_code_that_stores_no_names() {
+    let node = compressed_node();
+    let stored = |id| node.with_key(id, |it, key| Some(it.shard(key).find(key)?.compressed()?.bytes.len()));
+    let longest = (0..ROWS).map(|id| stored(id).expect("the row is compressed")).max();
+    assert!(longest <= Some(32), "{longest:?} of {} bytes", order(0).len());
+}
+
+#[test]
 fn rows_take_less_than_half_and_read_the_same() {
     let mut node = Node::new();
     node.load_all(0..ROWS, 1, order);
