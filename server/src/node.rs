@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use forebay_cluster::SLOT_COUNT;
+use forebay_store::{Key, Keyspace};
 use parking_lot::Mutex;
 
 use crate::cache::Cache;
@@ -12,7 +13,7 @@ use crate::core::Core;
 use crate::keyspace::census::Census;
 use crate::keyspace::exports::Exports;
 use crate::keyspace::snapshot::Snapshots;
-use crate::keyspace::upkeep::Upkeep;
+use crate::keyspace::upkeep::{Upkeep, branching};
 use crate::redis::clients::Clients;
 use crate::redis::pubsub::PubSub;
 use crate::redis::scripts::Scripts;
@@ -48,6 +49,15 @@ impl Node {
         }
         let topology = self.topology.load();
         self.is_in_touch() && (0..SLOT_COUNT).any(|slot| topology.owner_of(slot).is_some())
+    }
+
+    /// True if a write must wait for a save or a transfer. It also starts the work that can end the wait sooner.
+    pub fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
+        let is_delayed = self.snapshots.delays_write(keyspace, key);
+        if is_delayed {
+            branching::request(&self.upkeep, keyspace, key);
+        }
+        is_delayed
     }
 }
 

@@ -1,5 +1,6 @@
 //! Background work that keeps memory small: expiry, compression, eviction, compaction and freeing.
 
+pub mod branching;
 mod buffers;
 pub mod compaction;
 pub mod compression;
@@ -39,6 +40,7 @@ pub struct Upkeep {
     expiry_due: Notify,
     /// Notified when there may be entries to compress, or dictionaries to free.
     compression_due: Notify,
+    branch_jobs: branching::BranchJobs,
 }
 
 impl Upkeep {
@@ -62,6 +64,7 @@ impl Upkeep {
             buffers_cut_at,
             expiry_due,
             compression_due,
+            branch_jobs: Default::default(),
         }
     }
 }

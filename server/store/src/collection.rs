@@ -5,6 +5,8 @@
 //! decides when a collection leaves one form for the other. All other code of the store needs only
 //! this module.
 
+mod branch;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -23,6 +25,9 @@ use crate::set::{self, SetMut};
 use crate::settings::StoreSettings;
 use crate::sorted_set::{RankedMembers, SortedSetMut};
 use crate::stream::Stream;
+pub use branch::BranchJob;
+use branch::SharedCollection;
+pub(crate) use branch::{ElementBytes, Keeping};
 
 /// The format of a compact collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +141,53 @@ impl LargeCollection {
         }
     }
 
+    /// A [branch] of this collection.
+    ///
+    /// # Safety
+    /// `self` must have no other branch, must not change any more, and must [forget](Self::forget_elements)
+    /// its elements before it is dropped. `keeping` must be on until then.
+    unsafe fn branch(&self, keeping: &Keeping) -> LargeCollection {
+        // SAFETY: the caller's promise.
+        unsafe {
+            match self {
+                LargeCollection::Hash(hash) => LargeCollection::Hash(hash.branch(keeping)),
+                LargeCollection::List(chunks) => LargeCollection::List(chunks.branch(keeping)),
+                LargeCollection::Set(table) => LargeCollection::Set(table.branch(keeping)),
+                LargeCollection::SortedSet(members) => LargeCollection::SortedSet(members.branch(keeping)),
+                LargeCollection::Stream(stream) => {
+                    let (log, groups) = (stream.log.branch(keeping), stream.groups.clone());
+                    LargeCollection::Stream(Box::new(Stream { log, groups }))
+                }
+            }
+        }
+    }
+
+    /// Gives up the elements without freeing them. The collection may only be dropped afterwards.
+    fn forget_elements(&mut self) {
+        match self {
+            LargeCollection::Hash(hash) => hash.forget_elements(),
+            LargeCollection::List(chunks) => chunks.forget_elements(),
+            LargeCollection::Set(table) => table.forget_elements(),
+            LargeCollection::SortedSet(members) => members.forget_elements(),
+            LargeCollection::Stream(stream) => stream.log.forget_elements(),
+        }
+    }
+
+    /// The bytes of all but the elements.
+    fn branch_bytes(&self) -> usize {
+        match self {
+            LargeCollection::Hash(hash) => hash.index_bytes(),
+            LargeCollection::List(chunks) => chunks.index_bytes(),
+            LargeCollection::Set(table) => table.index_bytes(),
+            LargeCollection::SortedSet(members) => members.index_bytes(),
+            LargeCollection::Stream(stream) => stream.allocated() - stream.log.allocated() + stream.log.index_bytes(),
+        }
+    }
+
+    fn empty() -> LargeCollection {
+        LargeCollection::Stream(Box::default())
+    }
+
     /// Allocated bytes, including those of the [`LargeObject`].
     #[inline]
     pub(crate) fn allocated(&self) -> usize {
@@ -180,13 +232,15 @@ pub(crate) struct LargeObject {
     /// whether the collection has changed, without reading its elements.
     version: u64,
     collection: Holding,
+    /// On if the collection is a [branch] whose original still exists.
+    keeping: Keeping,
 }
 
 /// The ownership of a large collection.
 enum Holding {
     Own(LargeCollection),
     /// A snapshot reads the collection without a lock, or has done so since the last change.
-    Shared(Arc<LargeCollection>),
+    Shared(Arc<SharedCollection>),
 }
 
 /// The first version of the next new object. First versions are 2³² apart, so two objects never
@@ -195,7 +249,8 @@ static NEXT_VERSION: AtomicU64 = AtomicU64::new(1 << 32);
 
 impl LargeObject {
     pub(crate) fn new(collection: LargeCollection) -> Self {
-        LargeObject { version: NEXT_VERSION.fetch_add(1 << 32, Relaxed), collection: Holding::Own(collection) }
+        let version = NEXT_VERSION.fetch_add(1 << 32, Relaxed);
+        LargeObject { version, collection: Holding::Own(collection), keeping: Keeping::default() }
     }
 
     pub(crate) fn version(&self) -> u64 {
@@ -206,33 +261,52 @@ impl LargeObject {
     pub(crate) fn collection(&self) -> &LargeCollection {
         match &self.collection {
             Holding::Own(collection) => collection,
-            Holding::Shared(collection) => collection,
+            Holding::Shared(shared) => &shared.collection,
         }
     }
 
-    /// A second object with the same collection. The first change of either one copies it.
+    /// A second object with the same collection. The first change of either one makes a [branch].
     pub(crate) fn share(&mut self) -> LargeObject {
         let shared = match self.take() {
-            Holding::Own(collection) => Arc::new(collection),
+            Holding::Own(collection) => Arc::new(SharedCollection::new(collection, std::mem::take(&mut self.keeping))),
             Holding::Shared(shared) => shared,
         };
         self.collection = Holding::Shared(Arc::clone(&shared));
-        LargeObject { version: self.version, collection: Holding::Shared(shared) }
+        LargeObject { version: self.version, collection: Holding::Shared(shared), keeping: Keeping::default() }
     }
 
-    /// True if a change would have to copy the collection.
+    /// True if a reader has the same collection.
     pub(crate) fn is_shared(&self) -> bool {
         matches!(&self.collection, Holding::Shared(shared) if Arc::strong_count(shared) > 1)
     }
 
+    /// True if a reader has some of the same elements, so that moving or freeing them returns no memory.
+    pub(crate) fn is_held(&self) -> bool {
+        self.is_shared() || self.keeping.is_on()
+    }
+
+    /// True if a change would have to build a [branch] first.
+    pub(crate) fn needs_branch(&self) -> bool {
+        matches!(&self.collection, Holding::Shared(shared) if self.is_shared() && !shared.has_branch())
+    }
+
+    /// `None` if no branch is needed, or if another job builds it.
+    pub(crate) fn branch_job(&self) -> Option<BranchJob> {
+        match &self.collection {
+            Holding::Shared(shared) if self.needs_branch() => shared.job(),
+            Holding::Shared(_) | Holding::Own(_) => None,
+        }
+    }
+
     fn take(&mut self) -> Holding {
-        std::mem::replace(&mut self.collection, Holding::Own(LargeCollection::Stream(Box::default())))
+        std::mem::replace(&mut self.collection, Holding::Own(LargeCollection::empty()))
     }
 
     #[cold]
     fn end_sharing(&mut self) {
         if let Holding::Shared(shared) = self.take() {
-            self.collection = Holding::Own(Arc::try_unwrap(shared).unwrap_or_else(|shared| shared.duplicate()));
+            let (collection, keeping) = shared.into_own();
+            (self.collection, self.keeping) = (Holding::Own(collection), keeping);
         }
     }
 

@@ -421,10 +421,18 @@ impl Entry {
 
     /// True if a snapshot or a transfer is reading the entry's large collection.
     pub(crate) fn is_shared(&self) -> bool {
+        self.large_collection().is_some_and(LargeObject::is_shared)
+    }
+
+    /// See [`LargeObject::is_held`].
+    pub(crate) fn is_held(&self) -> bool {
+        self.large_collection().is_some_and(LargeObject::is_held)
+    }
+
+    pub(crate) fn large_collection(&self) -> Option<&LargeObject> {
         let head = self.head();
         // SAFETY: the kind determines the type of the object.
-        matches!(head.kind(), Kind::Large | Kind::Timed)
-            && unsafe { self.object::<LargeObject>(self.value_at(head)) }.is_shared()
+        matches!(head.kind(), Kind::Large | Kind::Timed).then(|| unsafe { self.object(self.value_at(head)) })
     }
 
     fn has_large_object(&self) -> bool {

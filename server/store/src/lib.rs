@@ -67,6 +67,7 @@ mod watch;
 mod watched_keys;
 
 pub use allocation::{allocated_layout, allocated_size, natural_alignment};
+pub use collection::BranchJob;
 pub use compaction::{Compaction, CompactionStep};
 pub use compression::{CompressionStats, CompressionStep, Compressor, Learned, Samples};
 pub use counters::StoreCounters;

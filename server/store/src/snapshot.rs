@@ -17,7 +17,8 @@
 //!    is stored in the database, so SWAPDB moves it along.
 //!
 //! A large value is not copied. The snapshot shares it, and reads it without a lock. A write would
-//! then have to copy it, so callers ask [`Keyspace::should_wait_for_snapshot`] first.
+//! then have to copy a string, or the index of a collection, so callers ask
+//! [`Keyspace::should_wait_for_snapshot`] first. A [`BranchJob`] copies that index without a lock.
 
 mod progress;
 mod saving;
@@ -26,6 +27,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::UnixMillis;
+use crate::collection::BranchJob;
 use crate::entry::Entry;
 use crate::entry_ref::EntryRef;
 use crate::eviction::AccessContext;
@@ -179,10 +181,15 @@ impl<'e> SavedEntry<'e> {
 
 impl Keyspace<'_> {
     /// True if a write of the key should wait a moment for the snapshot under way. Either the
-    /// snapshot has yet to read the key's large value, or it is short of memory. Also true while
+    /// write would have to copy much of the key's large value, or the snapshot is short of memory. Also true while
     /// the value is [lent](Self::lend_entry). A write that does not wait is still correct.
     pub fn should_wait_for_snapshot(&mut self, key: &Key<'_>) -> bool {
         self.shard_mut(key).should_wait_for_snapshot(key) || self.is_lent(key)
+    }
+
+    /// The work that ends the wait of a write for a large collection before the snapshot has read it.
+    pub fn branch_job(&self, key: &Key<'_>) -> Option<BranchJob> {
+        self.shard(key).find(key)?.large_collection()?.branch_job()
     }
 }
 

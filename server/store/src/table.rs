@@ -219,6 +219,19 @@ impl<R> Table<R> {
         (0..self.buckets.len()).flat_map(|bucket| chain(self.buckets.get(bucket)).flat_map(Bucket::records))
     }
 
+    /// A table with the result of `copy` in the place of each record. It must have the same hash.
+    pub(crate) fn map(&self, copy: impl Fn(&R) -> R) -> Table<R> {
+        Table { buckets: self.buckets.map(&copy), len: self.len, overflow: self.overflow }
+    }
+
+    /// Empties the table without dropping its records.
+    pub(crate) fn forget_records(&mut self) {
+        for bucket in 0..self.buckets.len() {
+            self.buckets.get_mut(bucket).forget_records();
+        }
+        *self = Table::new();
+    }
+
     /// Removes all records and returns them.
     pub(crate) fn into_records(mut self) -> Vec<R> {
         let mut records = Vec::with_capacity(self.len());

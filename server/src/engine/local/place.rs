@@ -238,7 +238,7 @@ fn waits_for_save(node: &Node, request: &Request<'_>, keyspace: &mut Keyspace<'_
     let keys = request.keys.unwrap_or_default().iter();
     let sending = node.member().filter(|_| node.store.has_lent());
     let is_pressed = |slot| sending.is_some_and(|member| member.replication.is_pressed(slot));
-    keys.filter(|key| node.snapshots.delays_write(keyspace, key) || is_pressed(key.slot())).count() > 0
+    keys.filter(|key| node.delays_write(keyspace, key) || is_pressed(key.slot())).count() > 0
 }
 
 fn has_one_owner(topology: &Topology) -> bool {

@@ -82,7 +82,7 @@ impl Host for ReplicationHost {
     }
 
     fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
-        self.node.snapshots.delays_write(keyspace, key)
+        self.node.delays_write(keyspace, key)
     }
 
     fn drop_rows(&self, keyspace: &mut Keyspace<'_>, slot: u16, missed: Missed) {

@@ -36,7 +36,7 @@ use crate::core::turns::FIRST_WORKER;
 use crate::engine::Engine;
 use crate::front::tls::{ClientTls, HANDSHAKE_TIMEOUT};
 use crate::keyspace::upkeep::expiry::expire;
-use crate::keyspace::upkeep::{compaction, compression, eviction};
+use crate::keyspace::upkeep::{branching, compaction, compression, eviction};
 use crate::redis::clients::{Client, Order};
 use moving::{Departure, MovedConnection};
 
@@ -184,6 +184,7 @@ async fn run_background_work(worker: &Worker) -> ! {
         never = expiring => never,
         never = keep("compaction", || compaction::compact(&node.upkeep)) => never,
         never = keep("compression", || compression::compress(&node.upkeep)) => never,
+        never = keep("branching", || branching::build(&node.upkeep)) => never,
         never = keep("eviction", || eviction::evict(&node.upkeep)) => never,
         never = sweep::keep_revalidating(&node.cache) => never,
         never = parts::keep_purging(&node.cache) => never,

@@ -11,7 +11,7 @@ impl Entry {
     /// Reports the entry's memory blocks to the compaction, and moves each block that it has
     /// chosen. Returns the position for [`Self::compact_parts`], or 0 if no part is left.
     pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) -> u64 {
-        if self.is_shared() {
+        if self.is_held() {
             return 0;
         }
         match self.value_mut() {
@@ -30,7 +30,7 @@ impl Entry {
 
     /// Continues with a few parts of a large collection. Returns the position of the next one, or 0.
     pub(crate) fn compact_parts(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {
-        if !self.is_shared()
+        if !self.is_held()
             && let ValueMut::Large(collection) = self.value_mut()
         {
             return visit.parts(cursor, |cursor, visit| collection.compact(cursor, visit));

@@ -85,7 +85,7 @@ impl Shard {
         for _ in 0..budget {
             let Some(victim) = sweep.choose(self, context, &|slot| observer.may_evict(slot)) else { break };
             // A transfer or a save would keep the value in memory.
-            if self.entry_at(&victim).is_shared() {
+            if self.entry_at(&victim).is_held() {
                 continue;
             }
             sweep.ghosts.remember(victim.hash, policy.ghost_uses(victim.access, context));

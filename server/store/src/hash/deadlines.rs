@@ -5,6 +5,7 @@
 //! in small steps.
 
 use crate::UnixMillis;
+use crate::collection::Keeping;
 use crate::compaction::Visit;
 use crate::key::HashSeed;
 use crate::sorted_set::RankedMembers;
@@ -98,6 +99,21 @@ impl FieldDeadlines {
     /// As [`RankedMembers::allocated`].
     pub(super) fn allocated(&self) -> usize {
         self.ranked.allocated()
+    }
+
+    /// # Safety
+    /// As for [`crate::collection::LargeCollection::branch`].
+    pub(super) unsafe fn branch(&self, keeping: &Keeping) -> FieldDeadlines {
+        // SAFETY: the caller's promise.
+        FieldDeadlines { ranked: unsafe { self.ranked.branch(keeping) }, ..*self }
+    }
+
+    pub(super) fn forget_elements(&mut self) {
+        self.ranked.forget_elements();
+    }
+
+    pub(super) fn index_bytes(&self) -> usize {
+        self.ranked.index_bytes()
     }
 
     pub(super) fn compact(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {

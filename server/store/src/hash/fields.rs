@@ -5,6 +5,7 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
 
 use crate::allocation::allocated_size;
+use crate::collection::Keeping;
 use crate::compaction::Visit;
 use crate::key::HashSeed;
 use crate::same_bytes::same_bytes;
@@ -16,11 +17,12 @@ pub(crate) struct FieldTable {
     /// The allocated bytes of all records.
     bytes: usize,
     seed: HashSeed,
+    keeping: Keeping,
 }
 
 impl FieldTable {
     pub(crate) fn new(seed: HashSeed) -> Self {
-        FieldTable { table: Table::new(), bytes: 0, seed }
+        FieldTable { table: Table::new(), bytes: 0, seed, keeping: Keeping::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -35,9 +37,9 @@ impl FieldTable {
     pub(crate) fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
         let hash = self.seed.hash(field);
         let known = self.table.find(hash, |record| same_bytes(record.field(), field));
-        let new = FieldRecord::new(field, value, &mut self.bytes);
+        let new = FieldRecord::new(field, value, &mut self.bytes, &self.keeping);
         if let Some(record) = known.and_then(|place| self.table.at_mut(place)) {
-            std::mem::replace(record, new).free(&mut self.bytes);
+            std::mem::replace(record, new).free(&mut self.bytes, &self.keeping);
             return false;
         }
         let seed = self.seed;
@@ -50,7 +52,7 @@ impl FieldTable {
         let (hash, seed) = (self.seed.hash(field), self.seed);
         let is_new = self.table.find(hash, |record| same_bytes(record.field(), field)).is_none();
         if is_new {
-            let new = FieldRecord::new(field, value, &mut self.bytes);
+            let new = FieldRecord::new(field, value, &mut self.bytes, &self.keeping);
             self.table.insert(hash, new, |record| seed.hash(record.field()));
         }
         is_new
@@ -58,7 +60,10 @@ impl FieldTable {
 
     pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
         let place = self.table.find(self.seed.hash(field), |record| same_bytes(record.field(), field));
-        place.and_then(|place| self.table.remove(place)).map(|record| record.free(&mut self.bytes)).is_some()
+        place
+            .and_then(|place| self.table.remove(place))
+            .map(|record| record.free(&mut self.bytes, &self.keeping))
+            .is_some()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
@@ -90,20 +95,42 @@ impl FieldTable {
         copy
     }
 
+    /// # Safety
+    /// As for [`crate::collection::LargeCollection::branch`].
+    pub(crate) unsafe fn branch(&self, keeping: &Keeping) -> FieldTable {
+        let table = self.table.map(|record| FieldRecord { start: record.start });
+        FieldTable { table, bytes: self.bytes, seed: self.seed, keeping: keeping.clone() }
+    }
+
+    pub(crate) fn forget_elements(&mut self) {
+        self.table.forget_records();
+    }
+
+    #[inline]
+    pub(crate) fn index_bytes(&self) -> usize {
+        self.len() * INDEX_BYTES
+    }
+
     /// Allocated bytes, without those of this value.
     #[inline]
     pub(crate) fn allocated(&self) -> usize {
-        self.bytes + self.len() * INDEX_BYTES
+        self.bytes + self.index_bytes()
     }
 
     /// As [`crate::collection::LargeCollection::compact`].
     pub(crate) fn compact(&mut self, cursor: u64, visit: &mut Visit<'_>) -> u64 {
         self.table.compact(cursor, visit, |record, visit| {
             if visit.must_move(record.start.as_ptr(), record.allocated()) {
-                let moved = FieldRecord::new(record.field(), record.value(), &mut self.bytes);
-                std::mem::replace(record, moved).free(&mut self.bytes);
+                let moved = FieldRecord::new(record.field(), record.value(), &mut self.bytes, &self.keeping);
+                std::mem::replace(record, moved).free(&mut self.bytes, &self.keeping);
             }
         })
+    }
+}
+
+impl Drop for FieldTable {
+    fn drop(&mut self) {
+        self.keeping.release(std::mem::replace(&mut self.table, Table::new()));
     }
 }
 
@@ -119,7 +146,7 @@ unsafe impl Sync for FieldRecord {}
 
 impl FieldRecord {
     /// Adds the record's bytes to `total`.
-    fn new(field: &[u8], value: &[u8], total: &mut usize) -> Self {
+    fn new(field: &[u8], value: &[u8], total: &mut usize, keeping: &Keeping) -> Self {
         let (field_len, field_len_len) = encode_varint(length(field));
         let (value_len, value_len_len) = encode_varint(length(value));
         let parts = [&field_len[..field_len_len], &value_len[..value_len_len], field, value];
@@ -135,13 +162,15 @@ impl FieldRecord {
                 at = at.add(part.len());
             }
         }
+        keeping.add_element(start);
         FieldRecord { start }
     }
 
     /// Drops the record, and subtracts its bytes from `total`.
     #[inline]
-    fn free(self, total: &mut usize) {
+    fn free(self, total: &mut usize, keeping: &Keeping) {
         *total -= self.allocated();
+        keeping.release_element(self.start, self);
     }
 
     fn field(&self) -> &[u8] {

@@ -5,6 +5,7 @@ use super::deadlines::{ExpiredFields, FieldDeadlines};
 use super::fields::FieldTable;
 use crate::UnixMillis;
 use crate::allocation::allocated_size;
+use crate::collection::Keeping;
 use crate::compaction::Visit;
 use crate::key::HashSeed;
 use crate::random::Random;
@@ -161,6 +162,27 @@ impl LargeHash {
     pub(crate) fn duplicate(&self) -> LargeHash {
         let deadlines = self.deadlines.as_ref().map(|deadlines| Box::new(deadlines.duplicate()));
         LargeHash { fields: self.fields.duplicate(), deadlines }
+    }
+
+    /// # Safety
+    /// As for [`crate::collection::LargeCollection::branch`].
+    pub(crate) unsafe fn branch(&self, keeping: &Keeping) -> LargeHash {
+        // SAFETY: the caller's promise.
+        unsafe {
+            let deadlines = self.deadlines.as_ref().map(|deadlines| Box::new(deadlines.branch(keeping)));
+            LargeHash { fields: self.fields.branch(keeping), deadlines }
+        }
+    }
+
+    pub(crate) fn forget_elements(&mut self) {
+        self.fields.forget_elements();
+        if let Some(deadlines) = &mut self.deadlines {
+            deadlines.forget_elements();
+        }
+    }
+
+    pub(crate) fn index_bytes(&self) -> usize {
+        self.fields.index_bytes() + self.deadlines.as_deref().map_or(0, FieldDeadlines::index_bytes)
     }
 
     /// As [`FieldTable::allocated`], with the deadlines and the hidden fields.

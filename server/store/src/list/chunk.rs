@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::allocation::allocated_size;
+use crate::collection::{ElementBytes, Keeping};
 use crate::compact::Buffer;
 use crate::compaction::Visit;
 use crate::packed::{self, Boundary, Packed};
@@ -20,7 +21,7 @@ const FRONT_GROWTH_SHARE: usize = 2;
 pub(super) struct Chunk {
     /// The packed elements, behind `start` unused bytes. These make room for elements that are
     /// added in front.
-    buffer: Vec<u8>,
+    buffer: ElementBytes,
     start: usize,
     len: usize,
 }
@@ -28,7 +29,7 @@ pub(super) struct Chunk {
 impl Chunk {
     /// A chunk of `len` packed elements.
     pub(super) fn new(packed: Vec<u8>, len: usize) -> Chunk {
-        Chunk { buffer: packed, start: 0, len }
+        Chunk { buffer: packed.into(), start: 0, len }
     }
 
     /// A chunk of one element.
@@ -36,6 +37,17 @@ impl Chunk {
         let mut chunk = Chunk::default();
         chunk.insert(0, element);
         chunk
+    }
+
+    /// # Safety
+    /// As for [`crate::collection::LargeCollection::branch`].
+    pub(super) unsafe fn branch(&self, keeping: &Keeping) -> Chunk {
+        // SAFETY: the caller's promise.
+        Chunk { buffer: unsafe { self.buffer.branch(keeping) }, ..*self }
+    }
+
+    pub(super) fn forget_elements(&mut self) {
+        self.buffer.forget();
     }
 
     /// The number of elements.
@@ -112,7 +124,7 @@ impl Chunk {
             // The room stays. Without it, the next element would copy the buffer again.
             let mut moved = Vec::with_capacity(self.buffer.capacity());
             moved.extend_from_slice(&self.buffer);
-            self.buffer = moved;
+            self.buffer = moved.into();
         }
     }
 
@@ -126,7 +138,7 @@ impl Chunk {
             let mut buffer = Vec::with_capacity(start + kept.len());
             buffer.resize(start, 0);
             buffer.extend_from_slice(kept);
-            (self.buffer, self.start) = (buffer, start);
+            (self.buffer, self.start) = (buffer.into(), start);
         }
         self.start -= added;
     }
@@ -144,9 +156,10 @@ impl Chunk {
         if new > self.buffer.capacity() {
             self.buffer.reserve_exact((new - old).max(old / GROWTH_SHARE));
         }
-        self.buffer.resize(new.max(old), 0);
-        self.buffer.copy_within(range.end..old, range.start + added);
-        self.buffer.truncate(new);
+        let buffer = &mut *self.buffer;
+        buffer.resize(new.max(old), 0);
+        buffer.copy_within(range.end..old, range.start + added);
+        buffer.truncate(new);
     }
 }
 

@@ -8,6 +8,7 @@ use super::ListLimits;
 use super::chunk::Chunk;
 use super::listpack;
 use crate::allocation::allocated_size;
+use crate::collection::Keeping;
 use crate::compaction::Visit;
 use crate::packed::{Packed, packed_len};
 use crate::prefetch::fetch_line;
@@ -37,6 +38,23 @@ impl Chunks {
 
     pub(crate) fn duplicate(&self) -> Chunks {
         Chunks::of(self.chunks.clone(), self.len, self.listpack_bytes)
+    }
+
+    /// # Safety
+    /// As for [`crate::collection::LargeCollection::branch`].
+    pub(crate) unsafe fn branch(&self, keeping: &Keeping) -> Chunks {
+        let mut chunks = VecDeque::with_capacity(self.chunks.capacity());
+        // SAFETY: the caller's promise.
+        chunks.extend(self.chunks.iter().map(|chunk| unsafe { chunk.branch(keeping) }));
+        Chunks { chunks, ..*self }
+    }
+
+    pub(crate) fn forget_elements(&mut self) {
+        self.chunks.iter_mut().for_each(Chunk::forget_elements);
+    }
+
+    pub(crate) fn index_bytes(&self) -> usize {
+        self.chunks.capacity() * size_of::<Chunk>()
     }
 
     /// True if clients see the encoding `quicklist`.

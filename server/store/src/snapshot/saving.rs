@@ -176,9 +176,10 @@ impl Shard {
             return false;
         }
         self.before_write(key);
-        // The snapshot may know a renamed value by its former key.
-        self.snapshot.saving.as_ref().is_some_and(|saving| saving.awaited.contains(&key.hash()))
-            || self.find(key).is_some_and(|entry| entry.is_shared() && entry.allocated() > HEAVY)
+        match self.find(key).and_then(|entry| Some((entry.large_collection()?, entry.allocated()))) {
+            Some((collection, bytes)) => collection.needs_branch() && bytes > HEAVY,
+            None => self.snapshot.saving.as_ref().is_some_and(|saving| saving.awaited.contains(&key.hash())),
+        }
     }
 
     /// Takes one step of the walk. Small entries are visited, and large ones are kept. Returns false

@@ -165,6 +165,23 @@ fn a_write_waits_for_a_large_value_until_it_was_read() {
 }
 
 #[test]
+fn a_write_of_a_large_collection_waits_only_for_its_branch() {
+    let (store, list) = (filled(), (1, 2_100));
+    let expected = content_of(&store);
+    let ((mut snapshot, ()), mut content) = (store.snapshot(NOW, NO_LIMIT, || ()), Content::new());
+    let waits = || with_key(&store, list, |it, key| it.should_wait_for_snapshot(key));
+    assert!(waits());
+    let job = with_key(&store, list, |it, key| it.branch_job(key)).expect("the list is shared");
+    assert!(waits() && with_key(&store, list, |it, key| it.branch_job(key)).is_none());
+    job.run();
+    assert!(!waits());
+    push(&store, list, 1);
+    assert!(!waits());
+    while step(&mut snapshot, &mut content, || ()) {}
+    assert!(content == expected);
+}
+
+#[test]
 fn writes_wait_at_half_of_the_limit_and_end_the_snapshot_above_it() {
     let store = filled();
     let waits = |name| with_key(&store, name, |keyspace, key| keyspace.should_wait_for_snapshot(key));

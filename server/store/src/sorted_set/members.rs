@@ -9,6 +9,7 @@ use std::ptr::NonNull;
 use super::precedes;
 use super::ranking::{Ranking, RecordRange};
 use crate::allocation::allocated_size;
+use crate::collection::Keeping;
 use crate::compaction::Visit;
 use crate::key::HashSeed;
 use crate::same_bytes::same_bytes;
@@ -29,11 +30,12 @@ pub(crate) struct RankedMembers {
     /// The allocated bytes of all records.
     bytes: usize,
     seed: HashSeed,
+    keeping: Keeping,
 }
 
 impl RankedMembers {
     pub(crate) fn new(seed: HashSeed) -> Self {
-        RankedMembers { table: Table::new(), ranking: Ranking::new(), bytes: 0, seed }
+        RankedMembers { table: Table::new(), ranking: Ranking::new(), bytes: 0, seed, keeping: Keeping::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -79,7 +81,10 @@ impl RankedMembers {
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
         if let Some(mut record) = self.find(member) {
             let before = record.score();
-            if before != score {
+            if before != score && self.keeping.is_on() {
+                self.remove(member);
+                self.insert(member, score);
+            } else if before != score {
                 self.ranking.remove(self.rank_of(record));
                 // SAFETY: the ranking no longer has the record, and nothing else reads it.
                 unsafe { record.set_score(score) };
@@ -89,6 +94,7 @@ impl RankedMembers {
         }
         let (record, seed) = (Record::new(member, score), self.seed);
         self.bytes += record.0.layout().size();
+        self.keeping.add_element(record.0.start);
         self.rank_record(record.0);
         self.table.insert(seed.hash(member), record, |other| seed.hash(other.0.member()));
         None
@@ -100,9 +106,9 @@ impl RankedMembers {
         let record = self.table.at(place)?.0;
         self.ranking.remove(self.rank_of(record));
         self.bytes -= record.layout().size();
-        // The record is freed after its score was read.
-        let removed = self.table.remove(place)?;
-        Some(removed.0.score())
+        let score = record.score();
+        self.keeping.release_element(record.start, self.table.remove(place)?);
+        Some(score)
     }
 
     /// Removes the members with these ranks, which must exist.
@@ -111,7 +117,7 @@ impl RankedMembers {
             let record = self.ranking.remove(ranks.start);
             self.bytes -= record.layout().size();
             let place = self.table.find(self.seed.hash(record.member()), |other| other.0 == record);
-            let _freed = place.and_then(|place| self.table.remove(place));
+            self.keeping.release_element(record.start, place.and_then(|place| self.table.remove(place)));
         }
     }
 
@@ -123,10 +129,26 @@ impl RankedMembers {
         copy
     }
 
+    /// # Safety
+    /// As for [`crate::collection::LargeCollection::branch`].
+    pub(crate) unsafe fn branch(&self, keeping: &Keeping) -> RankedMembers {
+        let (table, ranking) = (self.table.map(|record| Record(record.0)), self.ranking.clone());
+        RankedMembers { table, ranking, bytes: self.bytes, seed: self.seed, keeping: keeping.clone() }
+    }
+
+    pub(crate) fn forget_elements(&mut self) {
+        self.table.forget_records();
+    }
+
+    #[inline]
+    pub(crate) fn index_bytes(&self) -> usize {
+        self.len() * (INDEX_BYTES + RANKING_BYTES)
+    }
+
     /// Allocated bytes, without those of this value.
     #[inline]
     pub(crate) fn allocated(&self) -> usize {
-        self.bytes + self.len() * (INDEX_BYTES + RANKING_BYTES)
+        self.bytes + self.index_bytes()
     }
 
     /// As [`crate::collection::LargeCollection::compact`].
@@ -140,7 +162,7 @@ impl RankedMembers {
                 let (rank, moved) = (record.0.rank_in(&self.ranking), Record::new(record.0.member(), record.0.score()));
                 self.ranking.remove(rank);
                 self.ranking.insert(rank, moved.0);
-                *record = moved;
+                self.keeping.release_element(record.0.start, std::mem::replace(record, moved));
             }
         })
     }
@@ -171,6 +193,12 @@ impl RankedMembers {
 
     fn rank_record(&mut self, record: RecordRef) {
         self.ranking.insert(self.rank_of(record), record);
+    }
+}
+
+impl Drop for RankedMembers {
+    fn drop(&mut self) {
+        self.keeping.release(std::mem::replace(&mut self.table, Table::new()));
     }
 }
 
@@ -207,7 +235,8 @@ struct RecordRef {
 
 // SAFETY: a `RankedMembers` owns all records that it refers to.
 unsafe impl Send for RecordRef {}
-// SAFETY: a record changes only through a unique reference to its `RankedMembers`.
+// SAFETY: a record changes only through a unique reference to its `RankedMembers`, and only if no
+// other collection refers to it.
 unsafe impl Sync for RecordRef {}
 
 const SCORE_LEN: usize = size_of::<f64>();

@@ -9,16 +9,19 @@ const LEAF: usize = 64;
 const FANOUT: usize = 32;
 
 /// The sequence. The caller decides the order: it inserts each record at a position.
+#[derive(Clone)]
 pub(super) struct Ranking<R> {
     root: Node<R>,
 }
 
+#[derive(Clone)]
 enum Node<R> {
     Leaf(Vec<R>),
     Inner(Vec<Child<R>>),
 }
 
 /// A child of an inner node. It has at least one record.
+#[derive(Clone)]
 struct Child<R> {
     /// The number of records below it.
     len: usize,

@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 
 use super::StreamId;
 use crate::allocation::allocated_size;
+use crate::collection::{ElementBytes, Keeping};
 use crate::compaction::Visit;
 use crate::varint::{put_number, put_string, string_len, take_number, take_string};
 
@@ -30,7 +31,7 @@ pub struct BlockLimits {
 
 #[derive(Clone)]
 pub(super) struct Block {
-    bytes: Vec<u8>,
+    bytes: ElementBytes,
     names_len: usize,
     base_millis: u64,
     /// The id that was added last, even if its entry is removed.
@@ -47,7 +48,18 @@ impl Block {
         for name in fields.iter().step_by(2) {
             put_string(&mut bytes, name);
         }
-        Block { names_len: bytes.len(), bytes, base_millis: id.millis, last: id, len: 0, added: 0 }
+        Block { names_len: bytes.len(), bytes: bytes.into(), base_millis: id.millis, last: id, len: 0, added: 0 }
+    }
+
+    /// # Safety
+    /// As for [`crate::collection::LargeCollection::branch`].
+    pub(super) unsafe fn branch(&self, keeping: &Keeping) -> Block {
+        // SAFETY: the caller's promise.
+        Block { bytes: unsafe { self.bytes.branch(keeping) }, ..*self }
+    }
+
+    pub(super) fn forget_elements(&mut self) {
+        self.bytes.forget();
     }
 
     pub(super) fn len(&self) -> usize {
@@ -123,8 +135,8 @@ impl Block {
     pub(super) fn compact(&mut self, visit: &mut Visit<'_>) {
         if visit.must_move(self.bytes.as_ptr(), self.bytes.capacity()) {
             let mut moved = Vec::with_capacity(self.bytes.capacity());
-            moved.append(&mut self.bytes);
-            self.bytes = moved;
+            moved.extend_from_slice(&self.bytes);
+            self.bytes = moved.into();
         }
     }
 }

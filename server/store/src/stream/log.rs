@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::StreamId;
 use super::block::{Block, BlockLimits, StreamEntry};
+use crate::collection::Keeping;
 use crate::compaction::Visit;
 
 /// A new block reserves the size of the one before it, up to this many bytes.
@@ -52,6 +53,23 @@ impl EntryLog {
     /// True if there is no entry.
     pub fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// # Safety
+    /// As for [`crate::collection::LargeCollection::branch`].
+    pub(crate) unsafe fn branch(&self, keeping: &Keeping) -> EntryLog {
+        let mut blocks = VecDeque::with_capacity(self.blocks.capacity());
+        // SAFETY: the caller's promise.
+        blocks.extend(self.blocks.iter().map(|block| unsafe { block.branch(keeping) }));
+        EntryLog { blocks, ..*self }
+    }
+
+    pub(crate) fn forget_elements(&mut self) {
+        self.blocks.iter_mut().for_each(Block::forget_elements);
+    }
+
+    pub(crate) fn index_bytes(&self) -> usize {
+        self.blocks.capacity() * size_of::<Block>()
     }
 
     /// The number of blocks.
@@ -192,7 +210,7 @@ impl EntryLog {
         is_known.then(|| self.added.saturating_sub(self.len as u64) + u64::from(id == first))
     }
 
-    pub(super) fn allocated(&self) -> usize {
+    pub(crate) fn allocated(&self) -> usize {
         self.bytes + self.blocks.capacity() * size_of::<Block>()
     }
 

@@ -83,6 +83,33 @@ impl<R> Bucket<R> {
         }
     }
 
+    /// A chain with the result of `copy` in the place of each record.
+    pub(super) fn map(&self, copy: &impl Fn(&R) -> R) -> Bucket<R> {
+        let map_one = |from: &Bucket<R>| {
+            let mut to = Bucket::new();
+            for (place, record) in ones(from.records_mask()).zip(from.records()) {
+                to.put(place, from.tags[place], copy(record));
+            }
+            to
+        };
+        let mut first = map_one(self);
+        let (mut from, mut to) = (self, &mut first);
+        while let Some(next) = from.link() {
+            to.set_link(Box::new(map_one(next)));
+            (from, to) = (next, to.link_mut().expect("the bucket has just been linked"));
+        }
+        first
+    }
+
+    /// Empties the chain's buckets without dropping their records.
+    pub(super) fn forget_records(&mut self) {
+        let mut in_chain = Some(self);
+        while let Some(bucket) = in_chain {
+            bucket.occupied &= LINKED;
+            in_chain = bucket.link_mut();
+        }
+    }
+
     /// The number of records in this bucket, without those in linked buckets.
     pub(super) fn len(&self) -> usize {
         self.records_mask().count_ones() as usize

@@ -84,6 +84,22 @@ impl<R> Buckets<R> {
         }
     }
 
+    /// As [`Bucket::map`], for all buckets.
+    pub(super) fn map(&self, copy: &impl Fn(&R) -> R) -> Self {
+        let map = |segment: &Segment<R>| {
+            let mut copied = Vec::with_capacity(segment.capacity());
+            copied.extend(segment.iter().map(|bucket| bucket.map(copy)));
+            copied
+        };
+        match self {
+            Buckets::Small(segment) => Buckets::Small(map(segment)),
+            Buckets::Segmented(segments) => Buckets::Segmented(Box::new(Segments {
+                list: segments.list.iter().map(map).collect(),
+                len: segments.len,
+            })),
+        }
+    }
+
     /// Adds an empty bucket at the end.
     pub(super) fn push(&mut self) {
         match self {
