@@ -6,4 +6,5 @@ mod conditional;
 mod held_up;
 mod hiding;
 mod refused;
+mod shared;
 mod through;

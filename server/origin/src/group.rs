@@ -29,10 +29,12 @@ use std::time::Duration;
 
 use crate::config::diagnostic::{Diagnostic, GroupSubject};
 use crate::group::feed_choice::ChosenFeed;
-use crate::group::invalidation::Invalidation;
+use crate::group::invalidation::{Invalidation, TableName};
 use crate::group::kind::GroupKind;
 use crate::group::pattern::KeyPattern;
 use crate::learned::profile::Profile;
+use crate::sql::placeholder::Query;
+use crate::write::saved_fields::may_assign;
 
 /// Identifies one definition of a group within an [`crate::Origin`]. Ids are never used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -305,6 +307,15 @@ impl GroupConfig {
     /// False for `invalidated_by = []`.
     pub(crate) fn has_rules(&self) -> bool {
         self.is_auto || !self.invalidated_by.is_empty()
+    }
+
+    /// The table of `invalidated_by`, if each of its rows belongs to one key for good. That needs a list
+    /// of one rule, whose columns `save` does not assign.
+    pub fn only_table(&self) -> Option<&TableName> {
+        let [rule] = &self.invalidated_by[..] else { return None };
+        let names_one_key = !rule.columns.is_empty() && rule.open.is_empty() && !rule.accepts_loose_texts();
+        let keeps_key = |sql: &String| Query::parse(sql).is_ok_and(|query| !may_assign(&query, &rule.columns));
+        (names_one_key && [&self.save, &self.remove].into_iter().flatten().all(keeps_key)).then_some(&rule.table)
     }
 
     /// True if the group refuses the writes that would hide its rows.

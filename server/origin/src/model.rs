@@ -133,7 +133,10 @@ impl ModelSession {
         let request = ModelRequest::Write { rows, until: clock + until.saturating_duration_since(Instant::now()) };
         let (reply, snapshot) = self.ask(request).await.map_err(unknown)?;
         let xid = reply.commits.first().map(|commit| Xid(commit.xid));
-        Ok(vec![Ok(Written { xid, snapshot: Some(Arc::new(snapshot)), rows: 1 }); writes.len()])
+        Ok(vec![
+            Ok(Written { xid, snapshot: Some(Arc::new(snapshot)), rows: 1, is_mixed: writes.len() > 1 });
+            writes.len()
+        ])
     }
 }
 

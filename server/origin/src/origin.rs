@@ -42,7 +42,7 @@ use crate::load::{LoadError, Loaded, TargetId};
 use crate::session::MatchedKey;
 use crate::status::OriginStatus;
 use crate::targets::{AllowedTargets, Targets};
-use crate::write::batch::{GroupWrites, Sending, with_captures};
+use crate::write::batch::{GroupWrites, Sending};
 use crate::write::{Write, WriteChange, WriteError, Written};
 use change_groups::Batchers;
 
@@ -375,55 +375,49 @@ impl Origin {
         Some(LoadRequest { matched: MatchedKey { key, captures }, waiter: Waiter::new(recipient, waiting, deadline) })
     }
 
+    /// Writes a key to the primary. Concurrent writes of a group may share a transaction, so the caller
+    /// must not begin a write of this key before this one has ended.
+    ///
+    /// # Errors
+    /// The error says whether the write may have been committed, and whether a retry can help.
+    pub fn write(&self, group: GroupId, write: Write) -> BoxFuture<'_, Result<Written, WriteError>> {
+        async move {
+            let (writing, served) = self.writing(group, &write.key).ok_or(WriteError::NoStatement)?;
+            let write = writing.prepare(&served.rules.group, write)?;
+            writing.write_one(self.sending(&served), &served.rules, write).await
+        }
+        .boxed()
+    }
+
     /// Writes many keys of one group to the primary, in their order, and returns a result for each.
     ///
-    /// Hundreds of writes share a transaction. If the database refuses a write, it still commits
-    /// the others. After any other failure, the remaining writes are not tried, so that the writes
-    /// of one key stay in order.
+    /// Hundreds of writes share a transaction, and together wait for locks for at most `lock_wait`. If
+    /// the database refuses a write, or a write gets no lock, the others are still made, even later
+    /// writes of the same key. After any other failure, the remaining writes are not tried.
     ///
     /// `may_begin` is called before each batch, when a connection is free. If it returns false,
     /// this batch and the later ones are not sent. Otherwise the last statement of the batch begins
     /// within about [`Origin::load_timeout`].
-    ///
-    /// An error says whether the write may have been committed, and whether a retry can help.
     pub fn write_all<'w>(
-        &'w self,
-        group: GroupId,
-        writes: Vec<Write>,
-        may_begin: &'w (dyn Fn() -> bool + Sync),
-    ) -> BoxFuture<'w, Vec<Result<Written, WriteError>>> {
-        self.send_writes(group, writes, None, may_begin)
-    }
-
-    /// As [`Origin::write_all`], but the writes of a batch together wait for locks for at most
-    /// `lock_wait`. A write that gets no lock fails, and the others are made, even later writes of
-    /// the same key.
-    pub fn write_unlocked<'w>(
         &'w self,
         group: GroupId,
         writes: Vec<Write>,
         lock_wait: Duration,
         may_begin: &'w (dyn Fn() -> bool + Sync),
     ) -> BoxFuture<'w, Vec<Result<Written, WriteError>>> {
-        self.send_writes(group, writes, Some(lock_wait), may_begin)
-    }
-
-    fn send_writes<'w>(
-        &'w self,
-        group: GroupId,
-        writes: Vec<Write>,
-        lock_wait: Option<Duration>,
-        may_begin: &'w (dyn Fn() -> bool + Sync),
-    ) -> BoxFuture<'w, Vec<Result<Written, WriteError>>> {
         async move {
             let Some((writing, served)) = self.writing(group, writes.first().map_or(&[], |write| &write.key)) else {
                 return vec![Err(WriteError::NoStatement); writes.len()];
             };
-            let (targets, limit) = (&self.targets, self.config.load_timeout);
-            let sending = Sending { targets, limit, load: &served.load, lock_wait, may_begin };
-            writing.write(sending, with_captures(&served.rules.group, writes)).await
+            let sending = Sending { lock_wait: Some(lock_wait), may_begin, ..self.sending(&served) };
+            writing.write(sending, &served.rules.group, writes).await
         }
         .boxed()
+    }
+
+    fn sending<'s>(&'s self, served: &'s Served) -> Sending<'s> {
+        let (targets, limit) = (&self.targets, self.config.load_timeout);
+        Sending { targets, limit, permit_wait: limit, load: &served.load, lock_wait: None, may_begin: &|| true }
     }
 
     /// The error of a change of a hash that the database would drop entirely, because it sets only
@@ -436,9 +430,7 @@ impl Origin {
     ) -> BoxFuture<'a, Option<WriteError>> {
         async move {
             let (writing, served) = self.writing(group, key)?;
-            let (targets, limit) = (&self.targets, self.config.load_timeout);
-            let sending = Sending { targets, limit, load: &served.load, lock_wait: None, may_begin: &|| true };
-            writing.refusal_of_all_fields(sending, change).await
+            writing.refusal_of_all_fields(self.sending(&served), change).await
         }
         .boxed()
     }

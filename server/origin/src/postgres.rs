@@ -20,7 +20,7 @@
 //! | `planning`, `columns` | making these statements, and checking them |
 //! | `estimate` | their costs, as the planner sees them |
 //! | `load`, `rows` | sending these statements, and reading their rows |
-//! | `writes`, `write_statements`, `write_errors` | sending `save` and `remove` |
+//! | `writes`, `write_statements`, `write_tables`, `write_errors` | sending `save` and `remove` |
 //! | `catalog` | a connection of sqlx, for other modules' questions about the catalog |
 
 mod argument;
@@ -44,6 +44,7 @@ mod spellings;
 mod typing;
 mod write_errors;
 mod write_statements;
+mod write_tables;
 mod writes;
 
 pub use catalog::{Catalog, session_error};

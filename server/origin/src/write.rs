@@ -3,12 +3,14 @@
 //! | module | content |
 //! |---|---|
 //! | `batch` | sending a group's writes in batches |
+//! | `shared` | one transaction for concurrent writes |
 //! | `plan` | a group's statements, and the errors of a write |
 //! | `vanishing`, `saved_fields` | refusing writes whose value no load would return |
 
 pub(crate) mod batch;
 pub(crate) mod plan;
 pub(crate) mod saved_fields;
+pub(crate) mod shared;
 pub(crate) mod vanishing;
 
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use crate::snapshot::{Snapshot, Xid};
 /// A change of one key in the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
-    /// A key of the group for which [`crate::Origin::write_all`] is called.
+    /// A key of the group for which [`crate::Origin::write`] is called.
     pub key: Bytes,
     /// The change.
     pub change: WriteChange,
@@ -60,6 +62,9 @@ pub struct Written {
     /// The number of changed rows, as the database reports it. If it is 0 after `save`, the
     /// database may have another value.
     pub rows: u64,
+    /// True if another write of the transaction may have changed this key's value, too. The feed
+    /// cannot show that, so the written value must not be cached.
+    pub is_mixed: bool,
 }
 
 /// The error of a write whose commit was not confirmed.

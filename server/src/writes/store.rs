@@ -71,8 +71,7 @@ pub async fn settle(writes: &Writes, change: OriginWrite, turn: Turn) -> Result<
     let write = Write { key: change.key.clone(), change: change.change.clone() };
     let needs_entry = matches!(change.after, After::Changed { .. }) && change.rules.group.change_feed().is_some();
     let receiver = needs_entry.then(|| turn.receiver());
-    let written = origin.write_all(change.group, vec![write], &|| true).await.pop();
-    match written.unwrap_or(Err(WriteError::NoStatement)) {
+    match origin.write(change.group, write).await {
         Ok(written) => {
             counts.written.fetch_add(1, Relaxed);
             Ok(store(writes, &change, &written, receiver.as_ref()).await)
@@ -211,8 +210,8 @@ fn remove_old_value(
 }
 
 /// The rules by which the written value is stored. `None` if it must not be stored: it is not
-/// complete, the database does not have it, a later change of the key is known, or the group is no
-/// longer write-through.
+/// complete, the database does not have it, a later change of the key is known or possible, or the
+/// group is no longer write-through.
 fn rules_to_keep(
     writes: &Writes,
     key: &Key<'_>,
@@ -224,7 +223,11 @@ fn rules_to_keep(
     // Only loads pass the fences of parts and spellings.
     let rules_now =
         rules_now.filter(|rules| rules.group.write == WriteStrategy::Through && rules.keying().is_none())?;
-    let has_seen_all = rules_now.group.change_feed().is_none()
+    let has_feed = rules_now.group.change_feed().is_some();
+    if has_feed && written.is_mixed {
+        return None;
+    }
+    let has_seen_all = !has_feed
         || snapshot_with_change(change, written).is_some_and(|snapshot| {
             writes.cache.freshness.recent.admits_written(
                 key.slot(),

@@ -40,6 +40,9 @@ pub(super) enum Step<'s> {
     /// Lets Postgres analyse SQL without running it. Its tables stay locked against changes of the
     /// schema until the exchange ends.
     Describe(&'s str),
+    /// As [`Step::Describe`], for a statement that stays prepared. Postgres analyses it again only
+    /// after a change of its tables. If its columns have changed then, it is prepared anew.
+    DescribePrepared(&'s Statement),
     /// An argument in the text format can be [`NULL`].
     Run(&'s Statement, &'s [Bytes]),
     /// As [`Step::Run`], for SQL that does not stay prepared.
@@ -224,6 +227,10 @@ impl PostgresSession {
             Step::Describe(sql) => {
                 frontend::parse("", sql, [], messages)?;
                 return frontend::describe(b'S', "", messages);
+            }
+            Step::DescribePrepared(statement) => {
+                let name = self.prepare(statement, progress, messages)?;
+                return frontend::describe(b'S', name, messages);
             }
             Step::RunOnce(sql, arguments) => {
                 (frontend::parse("", sql, [], messages).map(|()| "")?, &[BINARY][..], arguments)

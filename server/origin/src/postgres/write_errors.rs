@@ -21,6 +21,10 @@ pub(super) const NOT_ONLY_OF_VALUES: [&str; 28] = [
 /// resources", 57 "operator intervention", and 58 "system error".
 const TRANSIENT: [&str; 4] = ["40", "53", "57", "58"];
 
+/// Errors that a new plan may avoid: class 42, and the "internal error" of a prepared guard after the
+/// type of its parameter was dropped.
+const OUTDATED: [&str; 2] = ["42", "XX000"];
+
 /// SQLSTATE "lock not available".
 pub(super) const LOCKED: &str = "55P03";
 
@@ -68,7 +72,7 @@ pub(super) fn write_failure(error: ExchangeError) -> Failure {
         () if code == CANCELED => Failure::held_up(Obstacle::Batch, message),
         () if is_of(&TRANSIENT) => Failure { is_broken: is_of(&BROKEN), ..Failure::try_again(message) },
         () if !is_of(&NOT_ONLY_OF_VALUES) || is_of_one_value(&reported) => Failure::refused(code, message),
-        () if is_of(&["42"]) => Failure::outdated(message),
+        () if is_of(&OUTDATED) => Failure::outdated(message),
         () => Failure::try_again(message),
     }
 }

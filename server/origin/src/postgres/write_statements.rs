@@ -9,6 +9,8 @@
 //! 5. The gate runs again, and returns the transaction's id and the results of a batch.
 //!
 //! With write-behind, [`LOCK_TIMEOUT`] comes first, so that a locked row holds up no other write.
+//! In a [shared transaction](crate::write::shared), step 4 is the group's own statement for each
+//! write, between two runs of [`TALLY`].
 //!
 //! A pooler or the network may deliver the steps after this node has given up. The deadline is a
 //! time on the database's clock, so they write nothing then. The gate runs twice, because Postgres
@@ -23,6 +25,8 @@ use super::describe::{Signature, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
 use super::prepared::Statement;
 use super::write_errors::{LOCKED, NOT_ONLY_OF_VALUES};
+use super::write_tables::CountedTable;
+use crate::group::invalidation::TableName;
 use crate::session::SessionError;
 use crate::sql::placeholder::Query;
 use crate::sql::quoting::literal;
@@ -51,6 +55,19 @@ pub(super) static GATE: LazyLock<Statement> = LazyLock::new(|| {
 pub(super) static LOCK_TIMEOUT: LazyLock<Statement> =
     LazyLock::new(|| Statement::new("SELECT pg_catalog.set_config('lock_timeout', $1::text, true)".to_owned()));
 
+/// Returns a counter of the session's changed rows in the table with the oid `$1`, and the database's
+/// clock in microseconds. Only their growth within a transaction has a meaning. `$2` is the time for which the transaction waits for each lock,
+/// because a deferred constraint waits outside of any statement.
+pub(super) static TALLY: LazyLock<Statement> = LazyLock::new(|| {
+    let counts = ["inserted", "updated", "deleted"];
+    let counts = counts.map(|rows| format!("pg_catalog.pg_stat_get_xact_tuples_{rows}($1::text::oid)"));
+    Statement::new(format!(
+        "SELECT {}, (pg_catalog.date_part('epoch', pg_catalog.clock_timestamp()) OPERATOR(pg_catalog.*) 1000000)::int8, \
+         pg_catalog.set_config('lock_timeout', $2::text, true)",
+        counts.join(" OPERATOR(pg_catalog.+) ")
+    ))
+});
+
 /// A group's statements for writes.
 #[derive(Debug)]
 pub(super) struct Statements {
@@ -68,15 +85,26 @@ pub(super) struct WriteStatement {
     pub(super) statement: Statement,
     pub(super) signature: Signature,
     pub(super) parameters: Vec<WriteParameter>,
-    /// SQL that Postgres can analyse only while it infers the types of `signature`, because arrays
-    /// of two types cannot be compared. It never runs. `None` if the statement cannot be a part of
-    /// WITH, such as a CALL. Then its types are checked in an exchange of their own.
-    pub(super) guard: Option<String>,
+    /// `None` if the statement cannot be a part of WITH, such as a CALL. Then its types are checked
+    /// in an exchange of their own.
+    pub(super) guard: Option<TypeGuard>,
+    /// See [`WriteTables::counted`](super::write_tables::WriteTables::counted).
+    pub(super) counted: Option<CountedTable>,
     /// True for a CALL. Outside of a DO block, its procedure could commit before the second gate.
     pub(super) is_call: bool,
     /// True if the statement has a literal such as `'now'`. Postgres turns that into a time when it
     /// analyses the statement, so it must not stay prepared.
     pub(super) has_relative_time: bool,
+}
+
+/// SQL that Postgres can analyse only while it infers the types of a signature, because arrays of
+/// two types cannot be compared. It never runs.
+#[derive(Debug)]
+pub(super) struct TypeGuard {
+    pub(super) statement: Statement,
+    /// True if it also selects all columns that decide these types. Then it may stay prepared,
+    /// because a change of one of them makes Postgres refuse it.
+    pub(super) stays_prepared: bool,
 }
 
 #[derive(Debug)]
@@ -96,6 +124,18 @@ impl Statements {
     pub(super) fn used_by(&self, writes: &[PreparedWrite]) -> Vec<&WriteStatement> {
         let is_used = |is_save: bool| writes.iter().any(|write| write.value.is_some() == is_save);
         self.all().filter(|(_, is_save, _)| is_used(*is_save)).map(|(_, _, statement)| statement).collect()
+    }
+
+    /// The table in which all statements count their rows.
+    pub(super) fn counted(&self) -> Option<&CountedTable> {
+        let mut tables = self.all().map(|(_, _, statement)| statement.counted.as_ref());
+        let first = tables.next()?;
+        first.filter(|_| tables.all(|table| table == first))
+    }
+
+    /// The bytes of the longest statement.
+    pub(super) fn longest(&self) -> usize {
+        self.all().map(|(_, _, write)| write.statement.sql.len()).max().unwrap_or_default()
     }
 
     /// The statement that turns the parameters of a batch into settings, and its arguments.
@@ -178,10 +218,10 @@ impl WriteStatement {
             let index = place_among(&used, number) - 1;
             format!("(${}::{}::{})", index + 1, parameters[index].sent_as.sql(), signature.types[index].declared)
         });
-        let guard = Some(guard(&signature));
         let (is_call, has_relative_time) =
             (query.begins_with("call"), query.tokens().into_iter().any(is_relative_time));
-        Ok(WriteStatement { statement: Statement::new(sql), signature, parameters, guard, is_call, has_relative_time })
+        let (statement, guard, counted) = (Statement::new(sql), None, None);
+        Ok(WriteStatement { statement, signature, parameters, guard, counted, is_call, has_relative_time })
     }
 
     /// The arguments of the statement for one write.
@@ -194,16 +234,25 @@ impl WriteStatement {
     }
 }
 
-fn is_relative_time(token: &str) -> bool {
-    token.ends_with(['\'', '$']) && super::spellings::is_relative_time(token)
+impl TypeGuard {
+    /// `typing` are the tables whose columns decide the types, or none.
+    pub(super) fn new(Signature { sql, types, description }: &Signature, typing: &[TableName]) -> TypeGuard {
+        let comparisons = types
+            .iter()
+            .zip(1..)
+            .map(|(of, place)| format!("ARRAY[${place}] OPERATOR(pg_catalog.=) ARRAY[NULL::{}]", of.exact));
+        let stays_prepared = !typing.is_empty();
+        let tables = Vec::from_iter(typing.iter().map(TableName::to_string)).join(", ");
+        let selected = Vec::from_iter(comparisons.chain(stays_prepared.then(|| format!("* FROM {tables}")))).join(", ");
+        // A prepared statement keeps the oids of its parameters' types, even if another type takes the name.
+        let statement =
+            Statement::for_schema(format!("WITH __forebay_w AS (\n{sql}\n) SELECT {selected}"), description);
+        TypeGuard { statement, stays_prepared }
+    }
 }
 
-fn guard(Signature { sql, types, .. }: &Signature) -> String {
-    let comparisons = types
-        .iter()
-        .zip(1..)
-        .map(|(of, place)| format!("ARRAY[${place}] OPERATOR(pg_catalog.=) ARRAY[NULL::{}]", of.exact));
-    format!("WITH __forebay_w AS (\n{sql}\n) SELECT {}", comparisons.collect::<Vec<_>>().join(", "))
+fn is_relative_time(token: &str) -> bool {
+    token.ends_with(['\'', '$']) && super::spellings::is_relative_time(token)
 }
 
 /// Sets a setting for the transaction to the array `$place`, and does not return its value.

@@ -9,16 +9,21 @@ use super::argument::SentAs;
 use super::exchange::{Answer, Step};
 use super::session::{PostgresSession, milliseconds};
 use super::write_errors::{LOCKED, write_failure};
-use super::write_statements::{CLOCK, GATE, LOCK_TIMEOUT, Statements, WriteStatement};
+use super::write_statements::{CLOCK, GATE, LOCK_TIMEOUT, Statements, TALLY, TypeGuard, WriteStatement};
+use crate::group::invalidation::TableName;
 use crate::session::{SessionError, SettingError};
 use crate::snapshot::{Snapshot, Xid};
 use crate::sql::placeholder::Query;
-use crate::write::plan::{Failure, PreparedWrite, WriteLimits, WriteQueries};
+use crate::write::plan::{Failure, PreparedWrite, SharedCommit, WriteLimits, WriteQueries};
 use crate::write::{Obstacle, WriteError, Written};
 
 /// The age at which the database's clock is read again. Two clocks drift apart by some milliseconds
 /// at most in this time.
 const CLOCK_LIFETIME: Duration = Duration::from_secs(10);
+
+/// Writes that keep the database busy for longer than this, on average, are faster side by side than
+/// in one transaction.
+const SLOW_WRITE: Duration = Duration::from_micros(500);
 
 /// Returns a row if the role may run a DO block.
 const HAS_PLPGSQL: &str = "SELECT FROM pg_catalog.pg_language \
@@ -45,6 +50,12 @@ pub(super) struct ClockReading {
 type Results = Vec<Result<Written, WriteError>>;
 
 impl PostgresWrites {
+    /// The table of all writes, and the bytes of the longest statement, if writes can share a
+    /// transaction.
+    pub(crate) fn shared_table(&self) -> Option<(&TableName, usize)> {
+        Some((&self.statements.counted()?.name, self.statements.longest()))
+    }
+
     /// The error of a write that cannot be sent, because a capture has the wrong type, or Postgres
     /// cannot store the text.
     pub(crate) fn refuses(&self, write: &PreparedWrite) -> Option<WriteError> {
@@ -79,10 +90,17 @@ impl PostgresSession {
     ) -> Result<Option<WriteStatement>, SessionError> {
         let Some(query) = query else { return Ok(None) };
         let mut statement = WriteStatement::new(query, self.signature(query).await?, captures)?;
-        if let Some(guard) = &statement.guard
-            && !self.accepts(guard).await?
-        {
-            statement.guard = None;
+        let tables = self.write_tables(query, &statement.signature.sql).await?;
+        statement.counted = tables.counted;
+        for typing in [&tables.typing[..], &[]] {
+            let guard = TypeGuard::new(&statement.signature, typing);
+            if self.accepts(&guard.statement.sql).await? {
+                statement.guard = Some(guard);
+                break;
+            }
+            if typing.is_empty() {
+                break;
+            }
         }
         Ok(Some(statement))
     }
@@ -112,7 +130,7 @@ impl PostgresSession {
         plan: &PostgresWrites,
         writes: &[PreparedWrite],
         each_by_itself: bool,
-        WriteLimits { until, lock_wait }: WriteLimits,
+        WriteLimits { until, lock_wait, .. }: WriteLimits,
     ) -> Result<Results, Failure> {
         let statements = &plan.statements;
         let used = statements.used_by(writes);
@@ -127,12 +145,7 @@ impl PostgresSession {
             ([_], []) => Ok(vec![Err(WriteError::NoStatement)]),
             ([write], [statement]) if !(statement.is_call && plan.takes_batches) => {
                 let arguments = statement.arguments(write, statements.captures);
-                let write = if statement.has_relative_time {
-                    Step::RunOnce(&statement.statement.sql, &arguments)
-                } else {
-                    Step::Run(&statement.statement, &arguments)
-                };
-                self.commit(guards, &[gate, write, gate], false).await
+                self.commit(guards, &[gate, step_of(statement, &arguments), gate], false).await
             }
             _ => {
                 let (settings, arguments) = statements.settings(writes).map_err(Failure::before)?;
@@ -143,12 +156,42 @@ impl PostgresSession {
         }
     }
 
+    /// Makes the writes in one transaction, which ends at the first error. Each statement and each
+    /// wait for a lock may take `statement_time`.
+    pub(crate) async fn write_shared(
+        &mut self,
+        PostgresWrites { statements, .. }: &PostgresWrites,
+        writes: &[PreparedWrite],
+        until: Instant,
+        statement_time: Duration,
+    ) -> Result<SharedCommit, Failure> {
+        let table = statements.counted().ok_or_else(|| Failure::try_again("the writes cannot share a transaction"))?;
+        let mut steps = self.guards(&statements.used_by(writes)).await?;
+        let [deadline, _] = self.deadline(until).await.map_err(Failure::before)?;
+        let time = Bytes::from(milliseconds(statement_time));
+        let (of_gate, of_tally) = ([deadline, time.clone()], [Bytes::from(table.oid.clone()), time]);
+        let own = |write| statements.of(write).map(|own| (own, own.arguments(write, statements.captures)));
+        let all: Option<Vec<_>> = writes.iter().map(own).collect();
+        let all = all.ok_or_else(|| Failure::try_again("a write has no statement"))?;
+        let (gate, tally, guards) = (Step::Run(&GATE, &of_gate), Step::Run(&TALLY, &of_tally), steps.len());
+        steps.extend([gate, tally]);
+        steps.extend(all.iter().map(|(statement, arguments)| step_of(statement, arguments)));
+        steps.extend([tally, gate]);
+        let answers = self.transaction(&steps).await?;
+        answers
+            .get(guards..)
+            .and_then(shared_commit)
+            .filter(|it| it.written.len() == writes.len())
+            .ok_or_else(no_result)
+    }
+
     /// The guards of the statements. The types of a statement without a guard are checked now.
     async fn guards<'s>(&mut self, statements: &[&'s WriteStatement]) -> Result<Vec<Step<'s>>, Failure> {
         let mut guards = Vec::new();
         for statement in statements {
             match &statement.guard {
-                Some(guard) => guards.push(Step::Describe(guard)),
+                Some(guard) if guard.stays_prepared => guards.push(Step::DescribePrepared(&guard.statement)),
+                Some(guard) => guards.push(Step::Describe(&guard.statement.sql)),
                 None if self.is_current(&statement.signature).await.map_err(Failure::before)? => {}
                 None => return Err(Failure::outdated("the type of a parameter has changed")),
             }
@@ -164,13 +207,16 @@ impl PostgresSession {
         is_batch: bool,
     ) -> Result<Results, Failure> {
         guards.extend_from_slice(steps);
-        let answers = self.exchange_keeping(&guards, 1).await.map_err(write_failure).inspect_err(|failure| {
+        results(&self.transaction(&guards).await?, is_batch).ok_or_else(no_result)
+    }
+
+    async fn transaction(&mut self, steps: &[Step<'_>]) -> Result<Vec<Answer>, Failure> {
+        self.exchange_keeping(steps, 1).await.map_err(write_failure).inspect_err(|failure| {
             if failure.is_outdated {
                 // The database's clock may have been set forward.
                 self.clock = None;
             }
-        })?;
-        results(&answers, is_batch).ok_or_else(|| Failure::unknown("the database returned no result".to_owned()))
+        })
     }
 
     /// The arguments of the [`GATE`] for a write that must end by `until`.
@@ -189,6 +235,32 @@ impl PostgresSession {
     }
 }
 
+fn step_of<'s>(write: &'s WriteStatement, arguments: &'s [Bytes]) -> Step<'s> {
+    if write.has_relative_time {
+        Step::RunOnce(&write.statement.sql, arguments)
+    } else {
+        Step::Run(&write.statement, arguments)
+    }
+}
+
+fn no_result() -> Failure {
+    Failure::unknown("the database returned no result".to_owned())
+}
+
+/// Reads the answers of a shared transaction, from its first gate on.
+fn shared_commit(answers: &[Answer]) -> Option<SharedCommit> {
+    let [before, first_tally, writes @ .., last_tally, after] = answers else { return None };
+    let (xid, snapshot) = transaction(after.rows.first()?.get(1)?, before.rows.first()?.first()?);
+    let number = |tally: &Answer, column: usize| tally.rows.first()?.get(column)?.parse::<u64>().ok();
+    let growth = |column| number(last_tally, column)?.checked_sub(number(first_tally, column)?);
+    let reported = writes.iter().map(|write| write.count);
+    let is_mixed = reported.clone().any(|rows| rows > 1) || growth(0) != Some(reported.clone().sum());
+    Some(SharedCommit {
+        written: reported.map(|rows| Written { xid, snapshot: snapshot.clone(), rows, is_mixed }).collect(),
+        is_slow: growth(1).is_some_and(|micros| Duration::from_micros(micros) > SLOW_WRITE * writes.len() as u32),
+    })
+}
+
 /// Reads the answers to the two gates, and to the statement between them.
 fn results(answers: &[Answer], is_batch: bool) -> Option<Results> {
     let [before, written, after] = answers.last_chunk()?;
@@ -198,10 +270,11 @@ fn results(answers: &[Answer], is_batch: bool) -> Option<Results> {
     let (xid, snapshot) = transaction(xid, snapshot);
     let reported: Vec<(u64, Option<String>, Option<String>)> =
         if is_batch { serde_json::from_str(of_batch).ok()? } else { vec![(written.count, None, None)] };
+    let is_mixed = reported.len() > 1;
     let result = |(rows, code, message): (u64, Option<String>, Option<String>)| match code {
         Some(code) if code == LOCKED => Err(WriteError::held_up(Obstacle::Lock, &message.unwrap_or_default())),
         Some(code) => Err(WriteError::refused(&code, message.unwrap_or_default())),
-        None => Ok(Written { xid, snapshot: snapshot.clone(), rows }),
+        None => Ok(Written { xid, snapshot: snapshot.clone(), rows, is_mixed }),
     };
     Some(reported.into_iter().map(result).collect())
 }

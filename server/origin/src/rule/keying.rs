@@ -41,6 +41,9 @@ pub struct Derived {
     /// True if the rules are derived, and the query depends on nothing but their tables.
     #[serde(default)]
     pub is_complete: bool,
+    /// For `write = "through"`: [`GroupConfig::only_table`], with the derived rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_table: Option<String>,
 }
 
 /// The ways in which changes name the keys of a group, besides their whole names. Entries that were

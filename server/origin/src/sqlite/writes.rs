@@ -89,7 +89,7 @@ impl SqliteSession {
                 self.run("SAVEPOINT forebay_write").await?;
             }
             match self.write_one(plan, write).await {
-                Ok(rows) => results.push(Ok(Written { xid: None, snapshot: None, rows })),
+                Ok(rows) => results.push(Ok(Written { xid: None, snapshot: None, rows, is_mixed: writes.len() > 1 })),
                 Err(Failure { error: error @ WriteError::Refused { .. }, .. }) if each_by_itself => {
                     self.run("ROLLBACK TO forebay_write").await?;
                     results.push(Err(error));

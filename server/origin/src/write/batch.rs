@@ -8,12 +8,14 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
+use super::shared::SharedWrites;
+use crate::group::invalidation::TableName;
 use crate::group::{GroupConfig, Shape};
 use crate::load::shared::GroupLoad;
 use crate::session::{MatchedKey, OriginSession, SessionError, SettingError};
 use crate::sql::placeholder::{Query, QueryError};
-use crate::targets::{AllowedTargets, Targets};
-use crate::write::plan::{Failure, PreparedWrite, WriteLimits, WritePlan, WriteQueries};
+use crate::targets::{AllowedTargets, Permit, Targets};
+use crate::write::plan::{Failure, PreparedWrite, SharedCommit, WriteLimits, WritePlan, WriteQueries};
 use crate::write::vanishing::{KnownFields, refuse_unsaved};
 use crate::write::{Obstacle, Write, WriteChange, WriteError, Written};
 
@@ -40,6 +42,9 @@ pub struct GroupWrites {
     queries: WriteQueries,
     plan: Mutex<Option<Arc<Planned>>>,
     pub(crate) fields: KnownFields,
+    pub(super) shared: SharedWrites,
+    /// See [`GroupConfig::only_table`].
+    pub(super) only_table: Option<TableName>,
 }
 
 /// The facts that a group's writes have learnt from the database.
@@ -53,8 +58,10 @@ struct Planned {
 #[derive(Clone, Copy)]
 pub(crate) struct Sending<'s> {
     pub(crate) targets: &'s Arc<Targets>,
-    /// The time limit for getting a connection, and again for each batch.
+    /// The time limit of each batch.
     pub(crate) limit: Duration,
+    /// The time limit for getting a connection, before each batch.
+    pub(crate) permit_wait: Duration,
     pub(crate) load: &'s GroupLoad,
     /// As [`WriteLimits::lock_wait`]. Only write-behind has this limit.
     pub(crate) lock_wait: Option<Duration>,
@@ -74,11 +81,12 @@ impl GroupWrites {
         let queries = WriteQueries { save, remove, captures };
         let has_any = queries.save.is_some() || queries.remove.is_some();
         let fields = KnownFields::new(group.as_, &queries);
-        Ok(has_any.then(|| Arc::new(GroupWrites { shape: group.as_, queries, plan: Mutex::new(None), fields })))
+        let ((plan, shared), only_table) = (Default::default(), group.only_table().cloned());
+        Ok(has_any.then(|| Arc::new(GroupWrites { shape: group.as_, queries, plan, fields, shared, only_table })))
     }
 
     pub(crate) fn is_like(&self, other: &GroupWrites) -> bool {
-        self.shape == other.shape && self.queries == other.queries
+        self.shape == other.shape && self.queries == other.queries && self.only_table == other.only_table
     }
 
     /// Prepares each statement without remembering the plan. Returns the errors, each with its
@@ -120,15 +128,11 @@ impl GroupWrites {
     /// Makes changes in the primary, in order, and returns the result of each. The writes are sent
     /// in batches. A write that the database refuses does not stop the others. After any other
     /// failure, the remaining writes are not tried.
-    pub(crate) async fn write(
-        &self,
-        sending: Sending<'_>,
-        writes: Vec<Result<(MatchedKey, WriteChange), WriteError>>,
-    ) -> WriteResults {
+    pub(crate) async fn write(&self, sending: Sending<'_>, group: &GroupConfig, writes: Vec<Write>) -> WriteResults {
         let mut results: Vec<Option<Result<Written, WriteError>>> = Vec::with_capacity(writes.len());
         let mut prepared = Vec::with_capacity(writes.len());
         for write in writes {
-            match write.and_then(|(matched, change)| self.prepare(matched, change)) {
+            match self.prepare(group, write) {
                 Ok(write) => {
                     prepared.push(write);
                     results.push(None);
@@ -141,7 +145,14 @@ impl GroupWrites {
         results.into_iter().map(|result| result.unwrap_or_else(|| done.next().unwrap_or_else(missing))).collect()
     }
 
-    fn prepare(&self, matched: MatchedKey, change: WriteChange) -> Result<PreparedWrite, WriteError> {
+    pub(crate) fn prepare(
+        &self,
+        group: &GroupConfig,
+        Write { key, change }: Write,
+    ) -> Result<PreparedWrite, WriteError> {
+        let captures = group.key.matches(&key);
+        let captures = captures.ok_or_else(|| WriteError::refused("", "the key does not belong to the group"))?;
+        let matched = MatchedKey { key, captures };
         let set_fields = change.fields().iter().filter(|(_, value)| value.is_some()).map(|(name, _)| name.clone());
         let write = PreparedWrite { matched, value: None, set_fields: set_fields.collect(), leaves_value: false };
         match (change, &self.queries) {
@@ -155,7 +166,16 @@ impl GroupWrites {
         }
     }
 
-    async fn write_prepared(&self, sending: Sending<'_>, writes: Vec<PreparedWrite>) -> WriteResults {
+    /// The bytes of the longest statement, if the known plan lets writes share a transaction, and
+    /// `is_fit` accepts their table.
+    pub(super) fn shared_statement_bytes(&self, is_fit: impl FnOnce(&TableName) -> bool) -> Option<usize> {
+        let known = self.plan.lock().clone()?;
+        let WritePlan::Postgres(plan) = &known.statements else { return None };
+        let (table, bytes) = plan.shared_table()?;
+        is_fit(table).then_some(bytes)
+    }
+
+    pub(super) async fn write_prepared(&self, sending: Sending<'_>, writes: Vec<PreparedWrite>) -> WriteResults {
         let mut results = Vec::with_capacity(writes.len());
         while results.len() < writes.len() {
             let rest = &writes[results.len()..];
@@ -173,14 +193,21 @@ impl GroupWrites {
     }
 
     async fn write_part(&self, sending: Sending<'_>, part: &[PreparedWrite]) -> Sent {
-        let Sending { targets, limit, load, lock_wait, may_begin } = sending;
-        let waiting_for_permit = tokio::time::timeout(limit, targets.permit(&load.share, AllowedTargets::Primary));
-        let granted =
-            waiting_for_permit.await.unwrap_or_else(|_| Err(format!("the primary was busy for {limit:?}").into()));
-        let mut permit = match granted {
-            Ok(permit) => permit,
-            Err(reason) => return Sent::failed(part.len(), Failure::try_again(&reason)),
-        };
+        let permit = tokio::time::timeout(sending.permit_wait, sending.permit()).await;
+        match permit.unwrap_or_else(|_| Err(sending.busy())) {
+            Ok(permit) => self.write_with(permit, sending, part, None).await,
+            Err(failure) => Sent::failed(part.len(), failure),
+        }
+    }
+
+    /// `statement_time` is as [`WriteLimits::statement_time`].
+    pub(super) async fn write_with(
+        &self,
+        mut permit: Permit,
+        Sending { targets, limit, load, lock_wait, may_begin, .. }: Sending<'_>,
+        part: &[PreparedWrite],
+        statement_time: Option<Duration>,
+    ) -> Sent {
         let mut connection = match permit.connection().await {
             Ok(connection) => connection,
             Err(error) => return Sent::failed(part.len(), Failure::before(error)),
@@ -195,7 +222,8 @@ impl GroupWrites {
         }
         let began = Instant::now();
         let deadline = began + limit;
-        let writing = self.write_by(&mut connection.session, load, part, WriteLimits { until: deadline, lock_wait });
+        let limits = WriteLimits { until: deadline, lock_wait, statement_time };
+        let writing = self.write_by(&mut connection.session, load, part, limits);
         let late = |_| Sent::failed(part.len(), Failure::unknown(format!("no answer within {limit:?}")));
         let mut sent = tokio::time::timeout_at((deadline + CANCEL_GRACE).into(), writing).await.unwrap_or_else(late);
         if let Some(failure) = sent.failure.as_mut().filter(|_| connection.session.has_moved()) {
@@ -257,15 +285,18 @@ impl GroupWrites {
         }
         let fit = part.iter().zip(&unfit).filter(|(_, unfit)| unfit.is_none()).map(|(write, _)| write.clone());
         let fit: Vec<PreparedWrite> = fit.collect();
-        let mut sent = write_all_or_parts(session, &plan.statements, &fit, limits).await;
-        if sent.failure.is_some() {
-            // The schema may have changed.
+        let mut sent = match limits.statement_time {
+            Some(time) => write_shared(session, &plan.statements, &fit, limits.until, time).await,
+            None => write_all_or_parts(session, &plan.statements, &fit, limits).await,
+        };
+        // The schema may have changed. The writes of a shared transaction find that out alone.
+        if sent.failure.as_ref().is_some_and(|failure| failure.is_outdated || limits.statement_time.is_none()) {
             *self.plan.lock() = None;
         }
         let unanswered = refuse_unsaved(session, load, &fit, &mut sent.results, limits.until).await.err();
         let mut given = sent.results.into_iter();
         let results = unfit.into_iter().filter_map(|unfit| unfit.map(Err).or_else(|| given.next())).collect();
-        Sent { results, failure: unanswered.or(sent.failure) }
+        Sent { results, failure: unanswered.or(sent.failure), is_slow: sent.is_slow }
     }
 
     async fn new_plan(&self, session: &mut OriginSession) -> Result<Arc<Planned>, SessionError> {
@@ -277,24 +308,43 @@ impl GroupWrites {
     }
 }
 
+impl Sending<'_> {
+    /// The caller sets a time limit.
+    pub(super) async fn permit(&self) -> Result<Permit, Failure> {
+        let permit = self.targets.permit(&self.load.share, AllowedTargets::Primary).await;
+        permit.map_err(|reason| Failure::try_again(&reason))
+    }
+
+    pub(super) fn busy(&self) -> Failure {
+        Failure::try_again(&format!("the primary was busy for {:?}", self.limit))
+    }
+}
+
 /// The result of each write that was sent.
-struct Sent {
-    results: WriteResults,
+pub(super) struct Sent {
+    pub(super) results: WriteResults,
     /// The failure that stopped the writes. A write that the database refuses does not stop the
     /// others.
     failure: Option<Failure>,
+    /// As [`SharedCommit::is_slow`].
+    pub(super) is_slow: bool,
 }
 
 impl Sent {
     /// True if nothing was written because the server is read-only. After a failover, a new
     /// connection may lead to the new primary.
-    fn needs_new_connection(&self) -> bool {
+    pub(super) fn needs_new_connection(&self) -> bool {
         self.failure.as_ref().is_some_and(|failure| failure.needs_new_connection)
             && self.results.iter().all(Result::is_err)
     }
 
+    /// For writes of one transaction: true if it has failed, and is certainly not committed.
+    pub(super) fn is_rolled_back(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| !matches!(failure.error, WriteError::Unknown { .. }))
+    }
+
     fn failed(writes: usize, failure: Failure) -> Self {
-        Sent { results: vec![Err(failure.error.clone()); writes], failure: Some(failure) }
+        Sent { results: vec![Err(failure.error.clone()); writes], failure: Some(failure), is_slow: false }
     }
 
     /// True if no write is committed, and a new plan may help.
@@ -347,11 +397,33 @@ async fn write_all_or_parts(
             Err(failure) => {
                 // Earlier parts are committed.
                 results.resize(writes.len(), Err(failure.error.clone()));
-                return Sent { results, failure: Some(failure) };
+                return Sent { results, failure: Some(failure), is_slow: false };
             }
         }
     }
-    Sent { results, failure: None }
+    Sent { results, failure: None, is_slow: false }
+}
+
+async fn write_shared(
+    session: &mut OriginSession,
+    plan: &WritePlan,
+    writes: &[PreparedWrite],
+    until: Instant,
+    statement_time: Duration,
+) -> Sent {
+    let commit = match (session, plan) {
+        _ if writes.is_empty() => Ok(SharedCommit::default()),
+        (OriginSession::Postgres(session), WritePlan::Postgres(plan)) => {
+            session.write_shared(plan, writes, until, statement_time).await
+        }
+        _ => Err(Failure::try_again("only Postgres has shared transactions")),
+    };
+    match commit {
+        Ok(SharedCommit { written, is_slow }) => {
+            Sent { results: written.into_iter().map(Ok).collect(), failure: None, is_slow }
+        }
+        Err(failure) => Sent::failed(writes.len(), failure),
+    }
 }
 
 /// The number of writes in the next batch, at least one.
@@ -362,23 +434,4 @@ fn first_part(writes: &[PreparedWrite]) -> usize {
         bytes <= MAX_BYTES_OF_STATEMENT
     });
     fitting.count().max(1)
-}
-
-impl PreparedWrite {
-    fn weight(&self) -> usize {
-        self.matched.key.len() + self.value.as_ref().map_or(0, Bytes::len)
-    }
-}
-
-/// Finds the captures (the variable parts) in each write's key. A key that does not belong to the
-/// group is refused.
-pub(crate) fn with_captures(
-    group: &GroupConfig,
-    writes: Vec<Write>,
-) -> Vec<Result<(MatchedKey, WriteChange), WriteError>> {
-    let one = |Write { key, change }: Write| match group.key.matches(&key) {
-        Some(captures) => Ok((MatchedKey { key, captures }, change)),
-        None => Err(WriteError::refused("", "the key does not belong to the group")),
-    };
-    writes.into_iter().map(one).collect()
 }

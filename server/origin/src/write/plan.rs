@@ -8,7 +8,7 @@ use crate::postgres::PostgresWrites;
 use crate::session::{MatchedKey, SessionError};
 use crate::sql::placeholder::Query;
 use crate::sqlite::SqliteWrites;
-use crate::write::{Obstacle, WriteError};
+use crate::write::{Obstacle, WriteError, Written};
 
 /// A group's statements for writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +47,16 @@ pub(crate) struct WriteLimits {
     /// The time for which the writes together may wait for locks. If it is set, a write that gets
     /// no lock does not stop the others.
     pub(crate) lock_wait: Option<Duration>,
+    /// Set for a [shared transaction](super::shared): the time limit of each statement.
+    pub(crate) statement_time: Option<Duration>,
+}
+
+/// The writes of a shared transaction, which is committed.
+#[derive(Debug, Default)]
+pub(crate) struct SharedCommit {
+    pub(crate) written: Vec<Written>,
+    /// True if the writes would have been faster side by side.
+    pub(crate) is_slow: bool,
 }
 
 /// The error of a whole batch of writes. No write of the batch is known to be committed.
@@ -81,6 +91,10 @@ impl WritePlan {
 }
 
 impl PreparedWrite {
+    pub(super) fn weight(&self) -> usize {
+        self.matched.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+
     /// Parameter `number` of the statement. The parameter after the captures is the value.
     pub(crate) fn parameter(&self, number: usize, captures: usize) -> &[u8] {
         match &self.value {

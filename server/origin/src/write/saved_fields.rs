@@ -51,6 +51,14 @@ impl SavedFields {
     }
 }
 
+/// False if no SET of the statement assigns one of these columns.
+pub(crate) fn may_assign(statement: &Query, columns: &[String]) -> bool {
+    let (tokens, is_set) = (statement.tokens(), |token: &str| token.eq_ignore_ascii_case("set"));
+    let may_be_target = |pair: &&[&str]| is_set(pair[0]) || matches!(pair[0], "," | "(");
+    let mut targets = tokens.windows(2).skip_while(|pair| !is_set(pair[0])).filter(may_be_target);
+    targets.any(|pair| identifier(pair[1]).is_some_and(|name| columns.contains(&name)))
+}
+
 /// The field in `$2 ->> 'name'`, `$2 -> 'name'`, `$2 ? 'name'`, or SQLite's
 /// `json_extract($2, '$.name')`. `before` and `after` are the tokens around the placeholder.
 fn named_field(before: &[&str], after: &[&str]) -> Option<String> {
@@ -91,7 +99,7 @@ fn function_around(tokens: &[&str]) -> Option<String> {
 }
 
 /// The name that a token stands for, if it is a name.
-fn identifier(token: &str) -> Option<String> {
+pub(crate) fn identifier(token: &str) -> Option<String> {
     if token.starts_with(|first: char| first.is_alphabetic() || first == '_') {
         Some(token.to_ascii_lowercase())
     } else {
@@ -107,6 +115,19 @@ fn unquoted(token: &str, quote: char) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_form_of_an_assignment_is_found() {
+        for (sql, assigns) in [
+            ("UPDATE t SET v = $2 WHERE mail = $1 AND v <> $2", false),
+            ("INSERT INTO t (mail, v) VALUES ($1, $2) ON CONFLICT (mail) DO UPDATE SET v = excluded.v", false),
+            ("INSERT INTO t (id, mail) VALUES ($2, $1) ON CONFLICT (id) DO UPDATE SET Mail = $1", true),
+            ("UPDATE t SET v = CASE WHEN a IS DISTINCT FROM b THEN 1 END, \"mail\" = $1", true),
+            ("UPDATE t SET (mail, v) = ($1, $2)", true),
+        ] {
+            assert_eq!(may_assign(&Query::parse(sql).unwrap(), &["mail".to_owned()]), assigns, "{sql}");
+        }
+    }
 
     fn fields(save: &str) -> Option<SavedFields> {
         SavedFields::of(&Query::parse(save).unwrap(), 2)

@@ -189,6 +189,46 @@ async fn a_count_follows_the_new_type_of_its_key_with_and_without_a_pooler() {
     }
 }
 
+#[tokio::test]
+async fn a_write_has_a_new_type_with_the_old_name_at_once() {
+    let postgres = TestPostgres::start().await;
+    postgres.sql("postgres", "CREATE TYPE state AS ENUM ('1')").await;
+    let origin = items(&postgres, "int", "state").await;
+    for (label, last_step) in [("2", "DROP TYPE old"), ("3", "SELECT")] {
+        let migration = format!(
+            "ALTER TYPE state RENAME TO old; CREATE TYPE state AS ENUM ('1', '2', '3');
+             ALTER TABLE items ALTER v TYPE state USING v::text::state; {last_step}"
+        );
+        postgres.sql("postgres", &migration).await;
+        save(&origin, "item:1", whole(label)).await.unwrap();
+        assert_eq!(text(&origin, "item:1").await.as_deref(), Some(label));
+    }
+    origin.close().await;
+}
+
+/// Neither change touches the table that is written.
+#[tokio::test]
+async fn a_write_has_the_new_types_of_another_table_and_of_a_function_at_once() {
+    let postgres = TestPostgres::start().await;
+    let function = |of| format!("CREATE FUNCTION shown({of}) RETURNS text LANGUAGE sql AS 'SELECT $1::text'");
+    for (value, change) in [
+        ("(SELECT coalesce(n, $2) FROM other)", "ALTER TABLE other ALTER n TYPE float8".to_owned()),
+        ("shown($2)", format!("DROP FUNCTION shown; {}", function("float8"))),
+    ] {
+        let tables =
+            "DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE TABLE items (id int PRIMARY KEY, v text);
+                      CREATE TABLE other AS SELECT NULL::float4 AS n";
+        postgres.sql("postgres", &format!("{tables}; {}", function("float4"))).await;
+        let group = ITEMS.replace("VALUES ($1, $2)", &format!("VALUES ($1, {value})"));
+        let origin = shop::origin(shop::long_timeout(&postgres), groups(&group)).await;
+        save(&origin, "item:1", whole("1")).await.unwrap();
+        postgres.sql("postgres", &change).await;
+        save(&origin, "item:1", whole("0.123456789012")).await.unwrap();
+        assert_eq!(text(&origin, "item:1").await.as_deref(), Some("0.123456789012"), "{value}");
+        origin.close().await;
+    }
+}
+
 /// Such a statement cannot be a part of the guard's WITH.
 #[tokio::test]
 async fn a_write_with_a_with_of_its_own_has_the_new_types_at_once() {

@@ -118,7 +118,7 @@ pub(crate) async fn remove(origin: &Origin, key: &str) -> Result<Written, WriteE
 
 async fn write_one(origin: &Origin, key: &str, change: WriteChange) -> Result<Written, WriteError> {
     let group = origin.group_of(key.as_bytes()).expect("a group has the key");
-    origin.write_all(group, vec![Write { key: key.to_owned().into(), change }], &|| true).await.remove(0)
+    origin.write(group, Write { key: key.to_owned().into(), change }).await
 }
 
 /// Saves the value of each key; `None` removes the key.
@@ -132,7 +132,7 @@ pub(crate) async fn write_all(
     });
     let writes: Vec<Write> = writes.collect();
     let group = origin.group_of(&writes[0].key).expect("a group has the key");
-    origin.write_all(group, writes, &|| true).await
+    origin.write_all(group, writes, std::time::Duration::from_secs(60), &|| true).await
 }
 
 fn is_refused(result: &Result<Written, WriteError>, wanted: &str) -> bool {

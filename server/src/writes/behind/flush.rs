@@ -149,7 +149,7 @@ impl Round<'_> {
             // serves the slot. So no batch may begin later.
             let serves = |item: &Item| writes.core.roles.get(forebay_cluster::slot_of(&item.key)).serves();
             let may_begin = || writes.core.has_lease() && items.iter().all(serves);
-            let mut outcomes = origin.write_unlocked(group, batch, self.lock_wait, &may_begin).await.into_iter();
+            let mut outcomes = origin.write_all(group, batch, self.lock_wait, &may_begin).await.into_iter();
             forebay_tasks::fail_point("write-result");
             for mut item in std::mem::take(&mut items) {
                 let steps = usize::from(item.changes.removes) + usize::from(item.changes.saves.is_some());

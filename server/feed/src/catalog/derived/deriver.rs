@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use forebay_origin::QueriesConfig;
 use forebay_origin::internals::{Label, SessionError};
-use forebay_origin::{Cause, Derived, Diagnostic, Feed, GroupConfig, Keying, SessionInputs, TableName};
+use forebay_origin::{Cause, Derived, Diagnostic, Feed, GroupConfig, Keying, SessionInputs, TableName, WriteStrategy};
 
 use super::analyzer::QueryAnalyzer;
 use super::lists;
@@ -122,6 +122,7 @@ impl Deriver {
             sentences,
             remarks: remarks.filter(|_| has_words).map(remark).collect(),
             is_complete: blind_spots.is_empty(),
+            only_table: group.only_table().filter(|_| group.write == WriteStrategy::Through).map(TableName::to_string),
         }
     }
 
