@@ -40,6 +40,7 @@ mod replicated;
 mod simulation;
 mod snapshots;
 mod summary;
+mod survey;
 mod train;
 mod twemproxy;
 mod wire;
@@ -78,6 +79,7 @@ enum Measurement {
     Large(large::Options),
     Snapshots(snapshots::Options),
     Durable(durable::Options),
+    Survey(survey::Options),
     /// Measures how often a replica lacks a new value, in comparison with redis-server.
     ReplicaLag,
     /// Measures the latency of FOREBAY.SYNC.
@@ -111,7 +113,7 @@ const ALL: &[(&str, &str)] = &[
     ("A failover under writes", "failover"),
     ("Scripts, pub/sub and streams", "messaging"),
     ("Misses and writes to the database", "miss"),
-    ("The Postgres port", "port"),
+    ("Commands, interfaces and the Postgres port", "survey"),
     ("Large requests, a full memory, and idle servers", "large"),
     ("Snapshots", "snapshots"),
     ("The append-only log", "durable"),
@@ -159,6 +161,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Large(options) => large::run(options),
         Measurement::Snapshots(options) => snapshots::run(options),
         Measurement::Durable(options) => durable::run(options),
+        Measurement::Survey(options) => survey::run(options),
         Measurement::ReplicaLag => forebay_binary().map(|_| replica_lag::run()),
         Measurement::Sync => forebay_binary().map(|_| invalidation::sync()),
         Measurement::DerivedRules => forebay_binary().map(|_| invalidation::derived_rules()),
@@ -179,10 +182,14 @@ fn run_all() -> Result<(), Failure> {
     for (heading, line) in ALL {
         eprintln!("== {line}");
         println!("### {heading}\n\n`make bench ARGS='{line}'`\n");
-        let words = std::iter::once("forebay-benches").chain(line.split(' '));
-        run(&Invocation::parse_from(words).measurement)?;
+        run_line(line)?;
     }
     Ok(())
+}
+
+fn run_line(line: &str) -> Result<(), Failure> {
+    let words = std::iter::once("forebay-benches").chain(line.split(' '));
+    run(&Invocation::parse_from(words).measurement)
 }
 
 /// The Forebay binary to measure: `FOREBAY_BIN`, or the one beside this binary.

@@ -2,7 +2,7 @@
 //!
 //! Each route has its own servers, with default settings. The routes take turns in each round.
 
-mod route;
+pub(crate) mod route;
 mod work;
 
 use std::path::PathBuf;

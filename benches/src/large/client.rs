@@ -28,6 +28,12 @@ impl Client {
         self.skip_reply().map(drop)
     }
 
+    /// Sends a pipeline of `count` requests.
+    pub(crate) fn ask_all(&mut self, requests: &[u8], count: usize) -> io::Result<()> {
+        self.send(requests)?;
+        (0..count).try_for_each(|_| self.skip_reply().map(drop))
+    }
+
     pub(super) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.sending.write_all(bytes)
     }

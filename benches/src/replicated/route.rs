@@ -177,7 +177,7 @@ impl Route {
 }
 
 /// The primary comes first.
-fn start_valkey(kind: &Kind) -> Result<Vec<Contender>, Failure> {
+pub(crate) fn start_valkey(kind: &Kind) -> Result<Vec<Contender>, Failure> {
     let all = (0..3).map(|_| Contender::start("valkey-server", kind)).collect::<Result<Vec<_>, _>>()?;
     let primary = all[0].address();
     ask(primary, "CONFIG SET repl-diskless-sync-delay 0")?;
