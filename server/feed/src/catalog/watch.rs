@@ -126,7 +126,7 @@ pub(crate) struct CatalogWatch {
     others_query: Option<Arc<str>>,
     checked: Option<Checked>,
     /// The last time of analysis, for each [`ProbeKind`].
-    analysed_at: [Vec<u8>; 3],
+    analysed_at: [Vec<u8>; 4],
     /// The probes that have returned a new one.
     analyses: u64,
     /// As they were before the last query of [`VERSIONS`].
@@ -168,10 +168,11 @@ pub(crate) struct CatalogProbe {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ProbeKind {
     Plain,
-    /// With the further columns of a barrier.
+    /// For the barriers of ports, because the signs take most of a probe's time.
+    WithoutSigns,
+    /// The same two, with the further columns of a barrier.
     Barrier,
-    /// The same without the signs, which take almost half of its time.
-    BarrierOfPorts,
+    BarrierWithoutSigns,
 }
 
 /// The results of the last check.
@@ -184,10 +185,16 @@ struct Checked {
     has_commits: bool,
 }
 
+impl ProbeKind {
+    fn has_signs(self) -> bool {
+        matches!(self, ProbeKind::Plain | ProbeKind::Barrier)
+    }
+}
+
 impl Checked {
-    /// True if no further probe is needed until the next commit.
-    fn is_final(&self) -> bool {
-        !self.has_commits && self.probe.has_signs
+    /// True if a probe of this kind would find nothing new until the next commit.
+    fn replaces(&self, kind: ProbeKind) -> bool {
+        !self.has_commits && (self.probe.has_signs || !kind.has_signs())
     }
 }
 
@@ -222,15 +229,18 @@ impl CatalogWatch {
     }
 
     pub(crate) async fn probe(&mut self, control: &mut PgConnection) -> Result<CatalogProbe, SessionError> {
-        let row =
-            sqlx::query(self.probe_query(ProbeKind::Plain, "")).fetch_one(control).await.map_err(session_error)?;
-        self.read_probe(&row, ProbeKind::Plain)
+        self.probe_by(control, ProbeKind::Plain).await
+    }
+
+    async fn probe_by(&mut self, control: &mut PgConnection, kind: ProbeKind) -> Result<CatalogProbe, SessionError> {
+        let row = sqlx::query(self.probe_query(kind, "")).fetch_one(control).await.map_err(session_error)?;
+        self.read_probe(&row, kind)
     }
 
     /// The probe's statement. `more` may have further columns, which begin with a comma, and a FROM.
     pub(crate) fn probe_query(&self, kind: ProbeKind, more: &str) -> AssertSqlSafe<String> {
         let own = "pg_catalog.pg_current_snapshot()::text, pg_catalog.timestamptz_send('now')";
-        let signs = if kind == ProbeKind::BarrierOfPorts { "NULL::bool, NULL::text[], NULL::int[]" } else { SIGNS };
+        let signs = if kind.has_signs() { SIGNS } else { "NULL::bool, NULL::text[], NULL::int[]" };
         AssertSqlSafe(format!("SELECT {own}, {signs}{more} {}", self.probe_condition))
     }
 
@@ -245,20 +255,25 @@ impl CatalogWatch {
         if let (Some(is_read_only), Some(defaults), Some(standbys)) = (is_read_only, defaults, standbys) {
             self.verifier.note_signs(SwitchoverSigns { is_read_only, defaults, standbys }, snapshot.xmax());
         }
-        Ok(CatalogProbe {
-            snapshot,
-            analyses: self.analyses,
-            has_signs: kind != ProbeKind::BarrierOfPorts,
-            others: None,
-        })
+        Ok(CatalogProbe { snapshot, analyses: self.analyses, has_signs: kind.has_signs(), others: None })
     }
 
     /// True if the feed must look up its tables now. The snapshot `now` was taken before this call.
     pub(crate) async fn is_due(&mut self, control: &mut PgConnection, now: &Snapshot) -> Result<bool, SessionError> {
-        if self.checked.as_ref().is_some_and(|it| it.probe.snapshot == *now && it.is_final()) {
+        self.is_due_by(control, now, ProbeKind::Plain).await
+    }
+
+    /// As [`Self::is_due`], with a probe of this kind.
+    pub(crate) async fn is_due_by(
+        &mut self,
+        control: &mut PgConnection,
+        now: &Snapshot,
+        kind: ProbeKind,
+    ) -> Result<bool, SessionError> {
+        if self.checked.as_ref().is_some_and(|it| it.probe.snapshot == *now && it.replaces(kind)) {
             return Ok(self.begins_catalog_read(false));
         }
-        let probe = self.probe(control).await?;
+        let probe = self.probe_by(control, kind).await?;
         self.is_due_at(control, probe).await
     }
 
@@ -296,7 +311,7 @@ impl CatalogWatch {
 
     /// True if the next check has work to do even if the database has committed nothing more.
     pub(crate) fn needs_check(&self) -> bool {
-        self.checked.as_ref().is_none_or(|checked| !checked.is_final())
+        self.checked.as_ref().is_none_or(|checked| !checked.replaces(ProbeKind::Plain))
             || self.is_waiting() && Instant::now() >= self.next
     }
 

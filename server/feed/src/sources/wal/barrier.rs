@@ -7,6 +7,8 @@
 //! 3. When the server has sent all flushed log, it reports the position in a keepalive message.
 //! 4. New snapshots see each acknowledged commit. If they see no further transaction, the barrier has
 //!    the same position as the last one.
+//! 5. If the stream has already reported all further transactions, the barrier belongs right behind them.
+//!    Then the feed flushes nothing, although other sessions may have added to the log.
 //!
 //! One statement finds all that, and is also the [probe of the catalog](crate::catalog::watch). While the
 //! log stands still, a query for the snapshot alone comes first, because it costs Postgres a third as much.
@@ -39,6 +41,9 @@ const END_OF_LOG: &str = "FROM pg_catalog.pg_current_wal_insert_lsn() inserted";
 /// True unless the statement's snapshot is `$1`, that of the last barrier.
 const HAS_COMMITS: &str = "pg_catalog.pg_current_snapshot()::text <> $1";
 
+/// True unless the statement's snapshot is `$2`, which also sees the commits that the stream has reported since.
+const HAS_UNREPORTED: &str = "pg_catalog.pg_current_snapshot()::text <> $2";
+
 /// A barrier that waits for the stream.
 pub(super) struct AwaitedBarrier {
     pub(super) number: u64,
@@ -56,13 +61,13 @@ impl Follower {
         if std::mem::replace(&mut stream.read_at_barrier, read) == read && !needs_signs {
             let snapshot = self.context.ask(server_state::snapshot(&mut stream.control)).await?;
             if stream.synced.as_ref().is_some_and(|synced| synced.covers(&snapshot)) {
-                self.check_catalog(stream, &snapshot).await?;
+                self.check_catalog(stream, &snapshot, ProbeKind::WithoutSigns).await?;
                 let (position, behind) = (snapshot.position(), FeedPosition::default());
                 self.await_stream(stream, AwaitedBarrier { number, position, behind, refusal: None }, snapshot);
                 return Ok(());
             }
         }
-        let kind = if needs_signs { ProbeKind::Barrier } else { ProbeKind::BarrierOfPorts };
+        let kind = if needs_signs { ProbeKind::Barrier } else { ProbeKind::BarrierWithoutSigns };
         let (probe, behind, refusal) = match self.context.ask(probe_and_flush(stream, kind)).await {
             Ok((probe, behind)) => (probe, behind, None),
             // For example, the role may not call a function. The feed itself still works.
@@ -106,17 +111,19 @@ async fn probe_and_flush(stream: &mut Stream, kind: ProbeKind) -> Result<(Catalo
     let (catalog, synced) = (&mut stream.checks.catalog, stream.synced.as_ref());
     let others = catalog.others_query(&mut stream.control).await?;
     let more = format!(
-        ", inserted::text, CASE WHEN {HAS_COMMITS} THEN ({others}) END, CASE WHEN {HAS_COMMITS} THEN {FLUSH} END {END_OF_LOG}"
+        ", inserted::text, CASE WHEN {HAS_COMMITS} THEN ({others}) END, CASE WHEN {HAS_UNREPORTED} THEN {FLUSH} END {END_OF_LOG}"
     );
-    let query =
-        sqlx::query(catalog.probe_query(kind, &more)).bind(synced.map(|synced| synced.printed()).unwrap_or_default());
+    let reported = synced.map(|synced| stream.recent_commits.iter().copied().fold(synced.clone(), Snapshot::and));
+    let [of_synced, of_reported] = [synced, reported.as_ref()].map(|it| it.map(Snapshot::printed).unwrap_or_default());
+    let query = sqlx::query(catalog.probe_query(kind, &more)).bind(of_synced).bind(of_reported);
     let row = query.fetch_one(&mut stream.control).await.map_err(session_error)?;
     let mut probe = catalog.read_probe(&row, kind)?;
     probe.others = row.try_get(row.len() - 2).map_err(session_error)?;
-    let is_covered = synced.is_some_and(|synced| synced.covers(&probe.snapshot));
+    let is_covered = reported.is_some_and(|reported| reported.covers(&probe.snapshot));
     let inserted: &str = row.try_get(row.len() - 3).map_err(session_error)?;
     let no_position = |_| SessionError::unfit(format!("`{inserted}` is no position in the log"), "");
     let behind = if is_covered { FeedPosition::default() } else { inserted.parse().map_err(no_position)? };
-    stream.synced = Some(snapshot_with_own(&row)?);
+    let synced = stream.synced.insert(snapshot_with_own(&row)?);
+    stream.recent_commits.retain(|xid| !synced.sees(*xid));
     Ok((probe, behind))
 }

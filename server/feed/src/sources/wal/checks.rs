@@ -16,7 +16,7 @@ use super::pump::Stream;
 use super::server::Watched;
 use super::slot::Slot;
 use crate::catalog::tables::{CatalogSnapshot, Scope};
-use crate::catalog::watch::CatalogWatch;
+use crate::catalog::watch::{CatalogWatch, ProbeKind};
 use crate::change::FeedPosition;
 use crate::runtime::context::{End, FeedContext, connection_prefix, is_wanted};
 use crate::runtime::open_transactions::OpenTransactions;
@@ -108,7 +108,7 @@ impl Follower {
         self.note_withheld(stream);
         (stream.checks.read, stream.checks.at, stream.checks.has_writers) = (Some(read), Instant::now(), has_writers);
         stream.transactions.set_recent_xid(snapshot.xmax());
-        self.check_catalog(stream, &snapshot).await?;
+        self.check_catalog(stream, &snapshot, ProbeKind::Plain).await?;
         // A new slot changes no catalog row, but decides which tables may have `FULL`.
         if std::mem::take(&mut stream.checks.needs_old_rows) || stream.checks.watched.other_readers != other_readers {
             self.refresh_groups(stream, Scope::AllGroups).await?;
@@ -127,8 +127,13 @@ impl Follower {
     }
 
     /// Looks up the tables again if a transaction that the snapshot `now` sees has altered them.
-    pub(super) async fn check_catalog(&mut self, stream: &mut Stream, now: &Snapshot) -> Result<(), End> {
-        let is_due = stream.checks.catalog.is_due(&mut stream.control, now);
+    pub(super) async fn check_catalog(
+        &mut self,
+        stream: &mut Stream,
+        now: &Snapshot,
+        kind: ProbeKind,
+    ) -> Result<(), End> {
+        let is_due = stream.checks.catalog.is_due_by(&mut stream.control, now, kind);
         if self.context.ask(is_due).await? {
             self.refresh_groups(stream, Scope::AllGroups).await?;
         }

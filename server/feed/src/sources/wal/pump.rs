@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use forebay_origin::Snapshot;
 use forebay_origin::internals::SessionError;
+use forebay_origin::{Snapshot, Xid};
 use sqlx::postgres::PgConnection;
 use tokio::time::{Interval, MissedTickBehavior};
 
@@ -36,6 +36,9 @@ const LAST_READ: Duration = Duration::from_secs(1);
 /// changes then take effect during the barrier's query, and not after it.
 const MESSAGES_BEFORE_BARRIER: usize = 32;
 
+/// The most commits that the stream remembers between two barriers. With more, the next barrier may flush the log.
+const MAX_RECENT_COMMITS: usize = 8;
+
 /// A running stream with its two connections.
 pub(super) struct Stream {
     /// The connection for queries.
@@ -51,6 +54,8 @@ pub(super) struct Stream {
     pub(super) marks: Marks,
     /// The transactions that the last barrier has covered.
     pub(super) synced: Option<Snapshot>,
+    /// Further transactions whose changes the stream has reported.
+    pub(super) recent_commits: Vec<Xid>,
     /// The position that the stream had reached at the start of the last barrier.
     pub(super) read_at_barrier: FeedPosition,
     /// The earliest time of the next report about confirmed changes.
@@ -83,6 +88,7 @@ impl Stream {
             checks,
             barrier: None,
             synced: None,
+            recent_commits: Vec::new(),
             read_at_barrier: FeedPosition::default(),
             marks: Marks::default(),
             next_confirmation: last_received,
@@ -265,6 +271,8 @@ impl Follower {
                 Output::Change(change) => {
                     if let Some(position) = change.position {
                         stream.progress.send(position, Instant::now());
+                        let has_room = stream.recent_commits.len() < MAX_RECENT_COMMITS;
+                        stream.recent_commits.extend(change.xid.filter(|_| has_room));
                     }
                     let committed_at = change.committed_at.map(|at| at + stream.checks.clock_lag());
                     self.context.note_delay(committed_at);
