@@ -154,8 +154,8 @@ pub async fn revoke(tracking: &Tracking, revocation: Revocation, group_of: &impl
         Revocation::Changed => collect(tracking, group_of).await,
         Revocation::All => holders.invalidate_all(),
     }
-    let required = Vec::from_iter(active.iter().map(|holder| holder.require()));
-    for (holder, required) in active.iter().zip(required) {
+    let behind = Vec::from_iter(active.iter().filter_map(|holder| Some((holder, holder.require()?))));
+    for (holder, required) in behind {
         holder.await_within_lease(|lease| lease.confirmed >= required).await;
     }
 }
@@ -302,11 +302,15 @@ impl Holder {
         lease.renewals > 0 || !lease.rest().is_zero()
     }
 
-    /// Lets a renewal wait for all invalidations so far, and returns their number.
-    fn require(&self) -> u64 {
+    /// Lets a renewal wait for all invalidations so far, and returns their number. `None` if the holder
+    /// has confirmed them.
+    fn require(&self) -> Option<u64> {
         let queued = self.queue.pushed();
-        self.lease.send_modify(|lease| lease.required = lease.required.max(queued));
-        queued
+        let is_behind = self.lease.borrow().confirmed < queued;
+        is_behind.then(|| {
+            self.lease.send_modify(|lease| lease.required = lease.required.max(queued));
+            queued
+        })
     }
 
     /// The caller must have made sure that the lease is not renewed before `is_done` holds.
