@@ -175,23 +175,29 @@ fn union(keyspace: &mut Keyspace<'_>, keys: &[Key<'_>]) -> Result<(Registers, bo
         if let Some(value) = keyspace.read_string(key)? {
             let counter = CounterRef::of(value.as_bytes(&mut scratch))?;
             has_dense |= counter.is_dense();
-            for (highest, rank) in highest.iter_mut().zip(counter.registers()?) {
-                *highest = rank.max(*highest);
-            }
+            raise_all(&mut highest, &counter.registers()?);
         }
     }
     Ok((highest, has_dense))
 }
 
+fn raise_all(highest: &mut Registers, ranks: &Registers) {
+    for (highest, rank) in highest.iter_mut().zip(ranks) {
+        *highest = (*highest).max(*rank);
+    }
+}
+
 fn pfmerge(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let (highest, has_dense) = union(keyspace, call.keys)?;
+    let (mut highest, has_dense) = union(keyspace, call.keys)?;
     let (destination, limit) = (&call.keys[0], sparse_limit(call));
     let mut counter = copy_of(keyspace, destination)?.unwrap_or_default();
     if has_dense {
-        counter.make_dense()?;
-    }
-    for (register, rank) in highest.into_iter().enumerate().filter(|(_, rank)| *rank > 0) {
-        counter.raise(Observation { register, rank }, limit)?;
+        raise_all(&mut highest, &counter.view().registers()?);
+        counter.set_dense(&highest);
+    } else {
+        for (register, &rank) in highest.iter().enumerate().filter(|(_, rank)| **rank > 0) {
+            counter.raise(Observation { register, rank }, limit)?;
+        }
     }
     keyspace.set_built(destination, counter.into_changed(), Expiry::Keep);
     call.reply.ok();

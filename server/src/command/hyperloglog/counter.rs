@@ -101,10 +101,15 @@ impl Counter {
 
     pub(super) fn make_dense(&mut self) -> Result<(), Corrupt> {
         if !self.view().is_dense() {
-            self.0 = [&self.0[..HEADER], &dense::pack(&self.view().registers()?)].concat();
-            self.0[ENCODING] = DENSE;
+            self.set_dense(&self.view().registers()?);
         }
         Ok(())
+    }
+
+    /// Replaces all registers.
+    pub(super) fn set_dense(&mut self, registers: &Registers) {
+        self.0 = [&self.0[..HEADER], &dense::pack(registers)].concat();
+        self.0[ENCODING] = DENSE;
     }
 
     pub(super) fn into_bytes(self) -> Vec<u8> {

@@ -23,13 +23,22 @@ pub(super) fn set(body: &mut [u8], register: usize, rank: u8) {
 }
 
 pub(super) fn unpack(body: &[u8]) -> Registers {
-    std::array::from_fn(|register| get(body, register))
+    let mut registers = [0; REGISTERS];
+    for (ranks, bytes) in
+        registers.as_chunks_mut::<GROUP_REGISTERS>().0.iter_mut().zip(body.as_chunks::<GROUP_BYTES>().0)
+    {
+        *ranks = std::array::from_fn(|at| ((group(bytes) >> (at * BITS)) & MASK) as u8);
+    }
+    registers
 }
 
 pub(super) fn pack(registers: &Registers) -> Vec<u8> {
     let mut body = vec![0; BYTES];
-    for (register, rank) in registers.iter().enumerate() {
-        set(&mut body, register, *rank);
+    for (bytes, ranks) in
+        body.as_chunks_mut::<GROUP_BYTES>().0.iter_mut().zip(registers.as_chunks::<GROUP_REGISTERS>().0)
+    {
+        let group = ranks.iter().rev().fold(0, |group, rank| group << BITS | u32::from(*rank));
+        bytes.copy_from_slice(&group.to_le_bytes()[..GROUP_BYTES]);
     }
     body
 }

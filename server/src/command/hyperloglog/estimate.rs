@@ -35,10 +35,14 @@ impl Observation {
 
 /// Estimates the number of distinct elements.
 pub(super) fn distinct(registers: &Registers) -> i64 {
-    let mut with_rank = [0_u32; 64];
-    for rank in registers {
-        with_rank[usize::from(*rank)] += 1;
+    // Neighbours often have the same rank, and would wait for each other in one histogram.
+    let mut histograms = [[0_u32; 64]; 4];
+    for ranks in registers.as_chunks::<4>().0 {
+        for (histogram, rank) in histograms.iter_mut().zip(ranks) {
+            histogram[usize::from(*rank % 64)] += 1;
+        }
     }
+    let with_rank: [u32; 64] = std::array::from_fn(|rank| histograms.iter().map(|histogram| histogram[rank]).sum());
     let all = REGISTERS as f64;
     let saturated = all * tau((all - f64::from(with_rank[RANK_BITS + 1])) / all);
     let ranked = with_rank[1..=RANK_BITS].iter().rev().fold(saturated, |sum, count| (sum + f64::from(*count)) * 0.5);
