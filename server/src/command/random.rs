@@ -1,7 +1,5 @@
 //! HRANDFIELD, SRANDMEMBER and ZRANDMEMBER return random elements. SPOP also removes them.
 
-use std::collections::HashSet;
-
 use forebay_resp::Protocol;
 use forebay_store::{Encoding, HashRef, Keyspace, SetMember, SetRef, SortedSetRef};
 use rand::seq::SliceRandom;
@@ -177,7 +175,7 @@ pub(super) fn pick_different<'c>(collection: &Pool<'c>, count: usize) -> Vec<Ele
         return picked.to_vec();
     }
     let draws = std::iter::from_fn(|| collection.draw(rand::random()));
-    let mut seen = HashSet::with_capacity(count);
+    let mut seen = foldhash::HashSet::with_capacity_and_hasher(count, Default::default());
     draws.filter(|element| seen.insert(element.name)).take(count).collect()
 }
 

@@ -2,7 +2,7 @@
 //!
 //! All sets of a command are locked until it is done, as in Redis.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use forebay_store::{Encoding, Key, Keyspace, ObjectType, SetMember, SetRef, ValueRef};
 
@@ -186,7 +186,7 @@ fn unite(sets: &[Option<SetRef<'_>>], visit: &mut dyn FnMut(SetMember<'_>) -> bo
         members.into_iter().all(visit);
         return;
     }
-    let mut seen = HashSet::new();
+    let mut seen = foldhash::HashSet::default();
     for member in sets.iter().flatten().flat_map(SetRef::iter) {
         if seen.insert(member.canonical()) && !visit(member) {
             return;

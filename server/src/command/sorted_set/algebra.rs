@@ -5,7 +5,6 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
-use std::collections::HashMap;
 
 use forebay_store::{Key, Keyspace, SetMember, SetRef, SortedSetRef, ValueRef};
 
@@ -300,7 +299,7 @@ fn unite<'a>(
     aggregate: Aggregate,
     room: &mut Room<'_>,
 ) -> Result<Members<'a>, CommandError> {
-    let mut scores = HashMap::new();
+    let mut scores = foldhash::HashMap::default();
     for (set, weight) in sources {
         for (member, score) in set.members() {
             let score = weighted(score, *weight);

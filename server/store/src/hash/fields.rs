@@ -88,11 +88,9 @@ impl FieldTable {
     }
 
     pub(crate) fn duplicate(&self) -> FieldTable {
-        let mut copy = FieldTable::new(self.seed);
-        for (field, value) in self.iter() {
-            copy.insert(field, value);
-        }
-        copy
+        let keeping = Keeping::default();
+        let table = self.table.map(|record| FieldRecord::new(record.field(), record.value(), &mut 0, &keeping));
+        FieldTable { table, bytes: self.bytes, seed: self.seed, keeping }
     }
 
     /// # Safety
