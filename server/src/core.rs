@@ -160,15 +160,14 @@ impl Core {
 
     /// The number of this node's own keys in the database.
     pub fn len(&self, db: u16) -> usize {
-        if (0..SLOT_COUNT).all(|slot| self.roles.is_owned_alone(slot)) {
+        if self.roles.serves_all() {
             return self.store.len(db);
         }
         let own = (0..SLOT_COUNT).filter(|slot| self.roles.get(*slot).owns());
         own.map(|slot| self.store.count_in_slot(db, slot)).sum()
     }
 
-    /// The entries in this node's own slots. Unlike [`Self::len`], this visits no entry, so its time
-    /// does not grow with the data.
+    /// The entries in this node's own slots, in all databases.
     pub fn owned_entries(&self) -> usize {
         let in_database = |db: u16| -> usize {
             let owned = (0..SLOT_COUNT).filter(|slot| self.roles.get(*slot).owns());
@@ -184,7 +183,8 @@ impl Core {
         /// One try is not enough, because it may find a key of which this node has only a replica.
         const TRIES: usize = 256;
         let draw = || self.store.random_key(db, now, &mut rand::random::<u64>);
-        (0..TRIES).map_while(|_| draw()).find(|key| self.lists(key))
+        let tries = if self.roles.owns_none() { 0 } else { TRIES };
+        (0..tries).map_while(|_| draw()).find(|key| self.lists(key))
     }
 
     /// True if the data must not change without a request: during CLIENT PAUSE, and while

@@ -99,6 +99,11 @@ impl Roles {
         self.unserved.load(Relaxed) == usize::from(SLOT_COUNT)
     }
 
+    /// True if this node has at most replicas.
+    pub fn owns_none(&self) -> bool {
+        self.serves_none() && (0..SLOT_COUNT).all(|slot| self.get(slot) != Role::Frozen)
+    }
+
     /// The epoch at which this node last got or lost a slot, if that was after `epoch`. Roles change
     /// before the topology does, so only this tells whether the roles that the caller has read were
     /// those of `epoch`.

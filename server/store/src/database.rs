@@ -167,6 +167,12 @@ impl Database {
         &self.statistics.counts
     }
 
+    /// The number of the slot's entries with a value.
+    pub(crate) fn keys(&self, slot: usize) -> usize {
+        let absent = self.statistics.special.get(slot).map_or(0, |special| special.entries.all - special.keys);
+        self.table(slot).len() - absent
+    }
+
     /// The number of the slot's entries in a scope.
     #[inline]
     pub(crate) fn evictable(&self, slot: usize, scope: EvictionScope) -> usize {

@@ -103,14 +103,10 @@ impl Store {
     /// The number of keys in a slot. Expired keys that have not been removed yet are included.
     pub fn count_in_slot(&self, db: u16, slot: u16) -> usize {
         let shard = self.cells()[self.placement().shard(slot)].lock();
-        let Some(database) = shard.database(db) else {
-            return 0;
-        };
-        database.table(self.placement().index(slot)).iter().filter(|entry| !entry.is_absent()).count()
+        shard.database(db).map_or(0, |database| database.keys(self.placement().index(slot)))
     }
 
-    /// The number of entries in a slot, including those of keys that are known to be absent. Unlike
-    /// [`Self::count_in_slot`], it takes constant time.
+    /// The number of entries in a slot, including those of keys that are known to be absent.
     pub fn entries_in_slot(&self, db: u16, slot: u16) -> usize {
         let shard = self.cells()[self.placement().shard(slot)].lock();
         shard.database(db).map_or(0, |database| database.table(self.placement().index(slot)).len())

@@ -70,12 +70,14 @@ pub(crate) const TABLE: &[Spec] = &[
 fn keys(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let pattern = Pattern::new(call.arg(1));
     let (mut found, mut room, mut fits) = (Elements::default(), call.room(), Ok(()));
-    call.node.store.for_each_key(call.session.db, call.now, &mut |key, _| {
-        if fits.is_ok() && pattern.matches(key) && call.node.lists(key) {
-            fits = room.take(key.len());
-            found.push(key);
-        }
-    });
+    if !call.node.roles.owns_none() {
+        call.node.store.for_each_key(call.session.db, call.now, &mut |key, _| {
+            if fits.is_ok() && pattern.matches(key) && call.node.lists(key) {
+                fits = room.take(key.len());
+                found.push(key);
+            }
+        });
+    }
     fits?;
     found.write_to(call.reply);
     Ok(Flow::Continue)
@@ -108,8 +110,8 @@ fn scan_own(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let filter = Filter::parse(call, 5, ScanSource::Keys)?;
     let count = filter.count.div_ceil(share);
     let topology = call.node.topology.load_full();
-    let mut slot = u16::try_from(slot).unwrap_or(SLOT_COUNT);
-    let mut position = if life == i64::from(*PROCESS) { position.unsigned_abs() } else { 0 };
+    let mut slot = u16::try_from(slot).ok().filter(|_| topology.count_here() > 0).unwrap_or(SLOT_COUNT);
+    let mut position = if life == i64::from(*PROCESS) && slot < SLOT_COUNT { position.unsigned_abs() } else { 0 };
     let mut found = Elements::default();
     let mut seen = 0;
     while slot < SLOT_COUNT {

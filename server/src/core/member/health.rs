@@ -2,9 +2,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use forebay_cluster::SLOT_COUNT;
+use forebay_cluster::{ClusterState, SLOT_COUNT};
 use parking_lot::Mutex;
 
 /// A loss is reported for this long.
@@ -14,6 +15,8 @@ const LOSS_REPORTED: Duration = Duration::from_secs(3600);
 #[derive(Default)]
 pub struct Health {
     pub(crate) has_settled: AtomicBool,
+    /// The last state that [`Self::is_settled`] has checked, and its result.
+    settled: Mutex<(Weak<ClusterState>, bool)>,
     pub(crate) stalled_seconds: AtomicU64,
     /// The time of the last loss, and the slots of all recent ones.
     loss: Mutex<Option<(Instant, u64)>>,
@@ -39,6 +42,15 @@ impl Health {
     /// failure of another node does not make this one look unhealthy.
     pub fn has_settled(&self) -> bool {
         self.has_settled.load(Relaxed)
+    }
+
+    /// As [`ClusterState::is_settled`], which visits all slots, but only once for each state.
+    pub fn is_settled(&self, state: &Arc<ClusterState>) -> bool {
+        let mut settled = self.settled.lock();
+        if settled.0.as_ptr() != Arc::as_ptr(state) {
+            *settled = (Arc::downgrade(state), state.is_settled());
+        }
+        settled.1
     }
 
     /// The time for which replicas of this node's slots have waited without any progress.

@@ -152,7 +152,10 @@ pub(super) fn cluster(report: &mut Report<'_>) {
     let is_single_server = report.session.entry_port == EntryPort::Open && report.node.is_single_server();
     report.field("cluster_enabled", u8::from(!is_single_server));
     let state = report.node.cluster.as_ref().map(|cluster| Arc::clone(&cluster.state().borrow()));
-    let is_settled = state.is_none_or(|state| state.is_settled());
+    let is_settled = state.is_none_or(|state| match report.node.member() {
+        Some(member) => member.health.is_settled(&state),
+        None => state.is_settled(),
+    });
     // 1 if every slot has an owner, and no slot has to be moved or copied.
     report.field("cluster_settled", u8::from(is_settled));
     if let Some(member) = report.node.member() {
