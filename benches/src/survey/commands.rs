@@ -93,7 +93,11 @@ impl Timed {
             work(&mut self.client).map_err(Failure::Client)?;
             calls += 1;
         }
-        self.client.ask(format!("WAIT {} 0\r\n", self.processes.len() - 1).as_bytes()).map_err(Failure::Client)?;
+        if let [_, replicas @ ..] = &self.processes[..]
+            && !replicas.is_empty()
+        {
+            self.client.ask(format!("WAIT {} 0\r\n", replicas.len()).as_bytes()).map_err(Failure::Client)?;
+        }
         // The clock of another process lacks the time of a thread that is still running.
         std::thread::sleep(Duration::from_millis(2));
         Ok((used() - before) / calls)
