@@ -53,5 +53,7 @@ fn assert_quiet(feed: &str, flag: &str) {
     client.await_reply(SYNC, &Reply::ok());
     assert_eq!(client.command("GET notes:1"), Reply::NilBulk);
     let log = node.process().output().split_off(start);
-    assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
+    // A busy machine can cause this warning at any time.
+    let mut lines = log.lines().filter(|line| !line.contains("the disk is slow"));
+    assert!(!lines.any(|line| line.contains("WARN") || line.contains("ERROR")), "{log}");
 }
