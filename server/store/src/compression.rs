@@ -2,9 +2,9 @@
 //!
 //! A row hardly compresses alone, but all rows of a group have the same shape. So the store learns
 //! a dictionary from each group's rows ([`learning`]), for zstd and for a code of its own ([`rows`]).
-//! A [`Compressor`] walks through the
-//! store, takes the samples, and compresses the entries ([`walk`]). New entries are compressed when
-//! they are stored. An entry that is read often becomes plain again ([`hot`]).
+//! A [`Compressor`] walks through the store, takes the samples, and compresses the entries
+//! ([`walk`]). New entries are compressed when they are stored. An entry that is read often becomes
+//! plain again ([`hot`]).
 //!
 //! **Invariant.** *An entry reads the same whether or not it is compressed.* A compressed entry
 //! owns a reference to its dictionary, so no change of a group's dictionary affects it. Every
