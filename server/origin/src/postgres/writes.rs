@@ -92,17 +92,15 @@ impl PostgresSession {
         let mut statement = WriteStatement::new(query, self.signature(query).await?, captures)?;
         let tables = self.write_tables(query, &statement.signature.sql).await?;
         statement.counted = tables.counted;
-        for typing in [&tables.typing[..], &[]] {
-            let guard = TypeGuard::new(&statement.signature, typing);
-            if self.accepts(&guard.statement.sql).await? {
-                statement.guard = Some(guard);
-                break;
-            }
-            if typing.is_empty() {
-                break;
-            }
+        statement.guard = self.accepted(TypeGuard::new(&statement.signature, &tables.typing)).await?;
+        if statement.guard.is_none() && !tables.typing.is_empty() {
+            statement.guard = self.accepted(TypeGuard::new(&statement.signature, &[])).await?;
         }
         Ok(Some(statement))
+    }
+
+    async fn accepted(&mut self, guard: TypeGuard) -> Result<Option<TypeGuard>, SessionError> {
+        Ok(self.accepts(&guard.statement.sql).await?.then_some(guard))
     }
 
     /// True if the parameters of the statements still have the types of the plan.

@@ -40,6 +40,8 @@ pub struct GroupWrites {
     /// The type of the group's values.
     shape: Shape,
     queries: WriteQueries,
+    /// True if `save` is a CALL, which reports no number of rows.
+    saves_by_call: bool,
     plan: Mutex<Option<Arc<Planned>>>,
     pub(crate) fields: KnownFields,
     pub(super) shared: SharedWrites,
@@ -78,11 +80,14 @@ impl GroupWrites {
         let captures = group.key.names().len();
         let read = |sql: &Option<String>| sql.as_deref().map(Query::parse).transpose();
         let (save, remove) = (read(&group.save)?, read(&group.remove)?);
+        let saves_by_call = save.as_ref().is_some_and(|save| save.begins_with("call"));
         let queries = WriteQueries { save, remove, captures };
         let has_any = queries.save.is_some() || queries.remove.is_some();
         let fields = KnownFields::new(group.as_, &queries);
         let ((plan, shared), only_table) = (Default::default(), group.only_table().cloned());
-        Ok(has_any.then(|| Arc::new(GroupWrites { shape: group.as_, queries, plan, fields, shared, only_table })))
+        Ok(has_any.then(|| {
+            Arc::new(GroupWrites { shape: group.as_, queries, saves_by_call, plan, fields, shared, only_table })
+        }))
     }
 
     pub(crate) fn is_like(&self, other: &GroupWrites) -> bool {
@@ -156,9 +161,8 @@ impl GroupWrites {
         let set_fields = change.fields().iter().filter(|(_, value)| value.is_some()).map(|(name, _)| name.clone());
         let write = PreparedWrite { matched, value: None, set_fields: set_fields.collect(), leaves_value: false };
         match (change, &self.queries) {
-            (WriteChange::Save(value), WriteQueries { save: Some(save), .. }) => {
-                // A CALL reports no number of rows.
-                let leaves_value = !value.may_leave_nothing(self.shape) && !save.begins_with("call");
+            (WriteChange::Save(value), WriteQueries { save: Some(_), .. }) => {
+                let leaves_value = !value.may_leave_nothing(self.shape) && !self.saves_by_call;
                 Ok(PreparedWrite { value: Some(value.into_parameter(self.shape)?), leaves_value, ..write })
             }
             (WriteChange::Remove, WriteQueries { remove: Some(_), .. }) => Ok(write),
