@@ -3,6 +3,7 @@
 import os
 import time
 from collections import Counter
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
@@ -43,8 +44,8 @@ class Comparison:
             for route in self.routes:
                 self.has_succeeded(route, request, route.send(number, request))
 
-    def play(self, requests: list[Request], rate: float = 0) -> dict[Route, Tally]:
-        """With `rate`, each route gets that many requests a second."""
+    def play(self, requests: list[Request], rate: float = 0, samplers: Sequence[Callable[[], None]] = ()) -> dict[Route, Tally]:
+        """With `rate`, each route gets that many requests a second. The samplers run after each 25 requests."""
         tallies = {route: Tally() for route in self.routes}
         numbered, began = list(enumerate(requests)), time.monotonic()
         size = 1 if rate else REQUESTS_IN_A_TURN
@@ -58,6 +59,8 @@ class Comparison:
                     tally.seconds.append(own.seconds)
                     tally.failed += not self.has_succeeded(route, request, own)
                     tally.different += not self.is_equal(route, request, own, expected)
+            for sample in samplers if start % REQUESTS_IN_A_TURN == 0 else ():
+                sample()
         return tallies
 
     def has_succeeded(self, route: Route, request: Request, response: Response) -> bool:

@@ -8,37 +8,31 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from functools import partial
 
-from harness.servers import Node, Postgres
+from harness.servers import Node
 
 from .application import Article, Request
 from .client import command
 from .comparison import Comparison, Tally, hit_share
-from .cpu import cpu_seconds_of_children
-from .report import milliseconds, percentile, ratio
+from .report import milliseconds, percentile, progress, ratio
 from .route import PROCESSES, Route
+from .sessions import Sessions
 
 # These reads fill the caches with the article that is about to change.
 READS_BEFORE_A_CHANGE = 12
 SYNC_LIMIT_MILLISECONDS = 60_000
 # Shorter than a request, so that a fault begins in the middle of one.
 FAULT_POLL_SECONDS = 0.002
-USES = """
-    SELECT pid, CASE WHEN application_name NOT LIKE 'forebay%' THEN 'The application'
-        WHEN application_name = 'forebay' THEN 'Loads'
-        WHEN application_name LIKE '%reverse queries' THEN 'Reverse queries' ELSE 'The feed, SYNC' END
-    FROM pg_stat_activity WHERE datname IS NOT NULL AND usename IS NOT NULL
-"""
 
 Change = Callable[[Route], object]
 Fault = Callable[[Node], AbstractContextManager[None]]
 
 
 def measure_cost(comparison: Comparison, title: str, requests: list[Request], rate: float = 0) -> None:
+    progress(f"measuring {comparison.name}: {title}")
     counters = comparison.sidecar.counters()
     before = {route: route.cpu_seconds() for route in comparison.routes}
-    profiled = (comparison.reference, comparison.forebay)
-    processes = {route: cpu_seconds_of_children(route.postgres.process.pid) for route in profiled}
-    tallies = comparison.play(requests, rate)
+    sessions = {route: Sessions(route.postgres) for route in (comparison.reference, comparison.forebay)}
+    tallies = comparison.play(requests, rate, [own.sample for own in sessions.values()])
     cpu = {
         route: {name: (seconds - start[name]) / len(requests) for name, seconds in route.cpu_seconds().items()}
         for route, start in before.items()
@@ -67,20 +61,11 @@ def measure_cost(comparison: Comparison, title: str, requests: list[Request], ra
     ]
     comparison.print(f"{title} (per request, {len(requests):,} requests)", rows)
     rows = []
-    for route in profiled:
-        uses = {use: seconds / len(requests) for use, seconds in cpu_by_use(route.postgres, processes[route]).items()}
-        uses["Ended sessions, background work"] = cpu[route]["postgres"] - sum(uses.values())
+    for route, own in sessions.items():
+        uses = {use: seconds / len(requests) for use, seconds in own.cpu_by_use().items()}
+        uses["Short sessions, background work"] = cpu[route]["postgres"] - sum(uses.values())
         rows.append({"Cache": route.cache, **{use: milliseconds(seconds) for use, seconds in uses.items()}})
     comparison.print("Postgres' CPU time by its use", rows)
-
-
-def cpu_by_use(postgres: Postgres, before: dict[int, float]) -> dict[str, float]:
-    """The CPU time of the open sessions, since an earlier result of `cpu_seconds_of_children`."""
-    after = cpu_seconds_of_children(postgres.process.pid)
-    uses = dict.fromkeys(["The application", "Loads", "Reverse queries", "The feed, SYNC"], 0.0)
-    for pid, use in postgres.execute(USES):
-        uses[use] += after.get(pid, 0) - before.get(pid, 0)
-    return uses
 
 
 def measure_freshness(comparison: Comparison, count: int) -> None:
