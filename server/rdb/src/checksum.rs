@@ -1,13 +1,10 @@
 //! The CRC64 at the end of a file or payload.
 
-use crc::{CRC_64_REDIS, Crc, Digest, Table};
-
-/// With 16 tables, each step takes 16 bytes.
-static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+use crc_fast::{CrcAlgorithm, Digest};
 
 /// The checksum of the bytes so far. It is fastest with large pieces.
 #[derive(Clone)]
-pub struct Checksum(Digest<'static, u64, Table<16>>);
+pub struct Checksum(Digest);
 
 impl Checksum {
     /// Adds the next bytes.
@@ -24,6 +21,6 @@ impl Checksum {
 
 impl Default for Checksum {
     fn default() -> Self {
-        Checksum(CRC.digest())
+        Checksum(Digest::new(CrcAlgorithm::Crc64Redis))
     }
 }
