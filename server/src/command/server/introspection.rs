@@ -3,7 +3,10 @@
 pub(crate) mod describe;
 mod docs;
 
-use forebay_resp::Args;
+use std::sync::LazyLock;
+
+use bytes::{Buf, Bytes};
+use forebay_resp::{Args, Protocol, Reply};
 
 use crate::base::error::CommandError;
 use crate::base::glob;
@@ -73,10 +76,19 @@ pub(crate) const TABLE: &[Spec] = &[Spec::new("command", -1, ANY_TIME, Categorie
     )];
 
 fn all(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let commands: Vec<_> = Table::get().public_commands().collect();
-    call.reply.array(commands.len());
-    commands.into_iter().for_each(|command| describe(call.reply, command));
+    // Many cluster clients send this request on each new connection.
+    static RESP2: LazyLock<Bytes> = LazyLock::new(|| describe_all(Protocol::Resp2));
+    static RESP3: LazyLock<Bytes> = LazyLock::new(|| describe_all(Protocol::Resp3));
+    call.reply.raw_shared(if call.reply.protocol() == Protocol::Resp3 { RESP3.clone() } else { RESP2.clone() });
     Ok(Flow::Continue)
+}
+
+fn describe_all(protocol: Protocol) -> Bytes {
+    let (commands, mut reply) = (Vec::from_iter(Table::get().public_commands()), Reply::new());
+    reply.set_protocol(protocol);
+    reply.array(commands.len());
+    commands.into_iter().for_each(|command| describe(&mut reply, command));
+    reply.copy_to_bytes(reply.remaining())
 }
 
 fn count(call: &mut Call<'_>) -> Result<Flow, CommandError> {

@@ -44,7 +44,22 @@ fn up_to_bit(bit: usize) -> u8 {
 
 const WORD: usize = size_of::<u64>();
 
+/// The binary runs on every x86-64, but the first ones lack the instructions that count bits.
 fn count_all(bytes: &[u8]) -> u64 {
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("popcnt") {
+        #[target_feature(enable = "avx2,popcnt")]
+        fn with_vectors(bytes: &[u8]) -> u64 {
+            count_by_words(bytes)
+        }
+        // SAFETY: this CPU has both features.
+        return unsafe { with_vectors(bytes) };
+    }
+    count_by_words(bytes)
+}
+
+#[inline(always)]
+fn count_by_words(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<WORD>();
     let rest: u32 = rest.iter().map(|byte| byte.count_ones()).sum();
     let whole: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
