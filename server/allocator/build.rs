@@ -3,8 +3,8 @@
 //! `libmimalloc-sys` has no feature for `MI_MAX_ALIGN_SIZE`. `CFLAGS` in `.cargo/config.toml` could
 //! set it, but `cargo install --git` and builds from another folder do not read that file.
 
-use std::env;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::{env, fs};
 
 /// Small blocks are aligned to 8 bytes instead of 16. So a block of 24 bytes takes 24 bytes, and
 /// not 32.
@@ -19,6 +19,20 @@ const PAGE_SHIFT: &str = "14";
 /// mimalloc could manage less memory.
 const CHUNK_SHIFT: &str = "9";
 
+/// Each multiple of 8 bytes is a block size up to 128 bytes instead of 64, which saves a small key or
+/// a compressed row 4 bytes on average. mimalloc has no setting for this, so these texts of its
+/// sources are replaced. The table of sizes gives up its last four, which no page of 1 MiB can hold.
+const FINER_SIZES: [(&str, &str, &str); 4] = [
+    ("page-queue.c", "#else\n  if mi_likely(wsize <= 8) {", "#else\n  if mi_likely(wsize <= 16) {"),
+    ("page-queue.c", "& 0x03)) - 3;", "& 0x03)) + 1;"),
+    (
+        "init.c",
+        "QNULL(    10), QNULL(    12), QNULL(    14),",
+        "QNULL(9), QNULL(10), QNULL(11), QNULL(12), QNULL(13), QNULL(14), QNULL(15),",
+    ),
+    ("init.c", "QNULL(327680), QNULL(393216), QNULL(458752), QNULL(524288),", ""),
+];
+
 fn main() {
     if cfg!(feature = "system") {
         return;
@@ -28,6 +42,7 @@ fn main() {
     cc::Build::new()
         .file("src/mimalloc.c")
         .include(&include)
+        .include(changed_sources(&sources))
         .include(sources)
         .define("MI_MAX_ALIGN_SIZE", BLOCK_ALIGNMENT)
         .define("MI_ARENA_SLICE_SHIFT", PAGE_SHIFT)
@@ -43,4 +58,18 @@ fn main() {
         .opt_level(3)
         .compile("forebay_mimalloc");
     println!("cargo:rerun-if-changed=src/mimalloc.c");
+}
+
+/// A folder with the files of [`FINER_SIZES`], and with the files that include them.
+fn changed_sources(sources: &Path) -> PathBuf {
+    let folder = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo names a folder for the output"));
+    for name in ["static.c", "page.c", "page-queue.c", "init.c"] {
+        let mut text = fs::read_to_string(sources.join(name)).expect("mimalloc has this file").replace('\r', "");
+        for (_, old, new) in FINER_SIZES.iter().filter(|(file, ..)| *file == name) {
+            assert_eq!(text.matches(old).count(), 1, "this version of mimalloc needs another change of {name}");
+            text = text.replace(old, new);
+        }
+        fs::write(folder.join(name), text).expect("the folder for the output is writable");
+    }
+    folder
 }

@@ -1,7 +1,7 @@
 //! The bytes that an allocation really takes.
 //!
 //! Memory is accounted by the size of the allocator's block, not by the requested size. The server
-//! runs on mimalloc, built to align blocks to a word (`server/allocator`). This module computes
+//! runs on mimalloc, built with more sizes of small blocks (`server/allocator`). This module computes
 //! mimalloc's block sizes. It follows `mi_bin` and `mi_good_size` in mimalloc 3's
 //! `src/page-queue.c`. For aligned requests it follows `src/alloc-aligned.c`.
 
@@ -9,7 +9,7 @@ use std::alloc::Layout;
 
 const WORD: usize = 8;
 /// Up to this size, every multiple of a word is a block size.
-const FINE_BINS_END: usize = 8 * WORD;
+const FINE_BINS_END: usize = 16 * WORD;
 /// Above this size (`MI_LARGE_MAX_OBJ_SIZE`), each allocation gets a page of its own, which is a
 /// multiple of [`SMALL_PAGE`].
 const BINS_END: usize = 128 * 1024;
@@ -85,8 +85,8 @@ mod tests {
             (32, 32),
             (33, 40),
             (64, 64),
-            (65, 80),
-            (81, 96),
+            (65, 72),
+            (81, 88),
             (128, 128),
             (129, 160),
             (1025, 1280),
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn room_for_alignment_is_counted() {
         let layouts = [
-            (86, 8, 96),
+            (86, 8, 88),
             (8, 16, 24),
             (90, 32, 96),
             (90, 64, 160),
