@@ -6,6 +6,7 @@ use crate::entry::Entry;
 use crate::eviction::{Evictable, EvictionScope};
 use crate::key::HashSeed;
 use crate::prefetch::{fetch_line, prefetch_value};
+use crate::slot_marks::SlotMarks;
 use crate::snapshot::Unsaved;
 use crate::table::{RecordPlace, Table};
 
@@ -131,6 +132,8 @@ struct Statistics {
     special: Vec<EntryCounts>,
     /// For each slot, the bytes of its clients' keys.
     key_bytes: Box<[isize]>,
+    /// The slots that have entries.
+    occupied: SlotMarks,
     /// Set during a snapshot, unless the database was created after its beginning.
     unsaved: Option<Unsaved>,
 }
@@ -158,6 +161,7 @@ impl Database {
                 counts: EntryCounts::default(),
                 special: Vec::new(),
                 key_bytes: vec![0; slots].into_boxed_slice(),
+                occupied: SlotMarks::new(slots),
                 unsaved: None,
             }),
         }
@@ -204,6 +208,11 @@ impl Database {
 
     pub(crate) fn slots(&self) -> usize {
         self.tables.len()
+    }
+
+    /// The slots that have entries.
+    pub(crate) fn occupied(&self) -> &SlotMarks {
+        &self.statistics.occupied
     }
 
     #[inline]
@@ -268,13 +277,17 @@ impl Database {
     /// Adds an entry, whose key must not exist.
     pub(crate) fn insert(&mut self, slot: usize, hash: u64, entry: Entry, seed: HashSeed) {
         self.statistics.add(slot, &CountedEntry::of(&entry));
+        if self.table(slot).is_empty() {
+            self.statistics.occupied.insert(slot);
+        }
         self.tables[slot].0.insert(hash, entry, |other| seed.hash(other.key()));
     }
 
     /// Removes all entries of a slot, and returns them.
     pub(crate) fn clear(&mut self, slot: usize) -> Table<Entry> {
         let cleared = std::mem::replace(&mut self.tables[slot].0, Table::new());
-        let Statistics { next_death, counts, special, key_bytes, .. } = &mut *self.statistics;
+        let Statistics { next_death, counts, special, key_bytes, occupied, .. } = &mut *self.statistics;
+        occupied.remove(slot);
         let special = special.get_mut(slot).map(std::mem::take).unwrap_or_default();
         counts.entries -=
             Evictable { all: cleared.len(), key_bytes: std::mem::take(&mut key_bytes[slot]), ..special.entries };
@@ -288,6 +301,9 @@ impl Database {
     pub(crate) fn remove(&mut self, slot: usize, place: RecordPlace) -> Entry {
         let entry = self.tables[slot].0.remove(place).expect(PLACE_IS_VALID);
         self.statistics.subtract(slot, &CountedEntry::of(&entry));
+        if self.table(slot).is_empty() {
+            self.statistics.occupied.remove(slot);
+        }
         entry
     }
 }

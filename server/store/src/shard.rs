@@ -10,11 +10,11 @@ use crate::database::{CountedEntry, Database, Databases, EntryCounts, INTERNAL_D
 use crate::entry::Entry;
 use crate::eviction::{ClockSweep, Evictable, EvictionScope, Trial};
 use crate::expiry::SlotPass;
-use crate::flush_marks::FlushMarks;
 use crate::garbage::Garbage;
 use crate::key::{HashSeed, Key};
 use crate::loads::Loads;
 use crate::placement::Placement;
+use crate::slot_marks::SlotMarks;
 use crate::snapshot::SnapshotState;
 use crate::table::{RecordPlace, Table};
 use crate::totals::{PartOfTotals, Totals};
@@ -55,7 +55,9 @@ pub(crate) struct Shard {
     pub(crate) fields_expired_through: UnixMillis,
     pub(crate) watch: Arc<Watch>,
     pub(crate) watched_keys: WatchedKeys,
-    pub(crate) flush_marks: FlushMarks,
+    /// The slots that the next flush must visit even if they are empty, because a replica can still
+    /// have an entry that its owner has removed.
+    pub(crate) flush_marks: SlotMarks,
     pub(crate) hot: HotEntries,
 }
 
@@ -126,7 +128,7 @@ impl Shard {
             fields_expired_through: UnixMillis::MIN,
             watch,
             watched_keys: WatchedKeys::default(),
-            flush_marks: FlushMarks::new(placement.slots_per_shard()),
+            flush_marks: SlotMarks::new(placement.slots_per_shard()),
             hot: HotEntries::default(),
         }
     }
@@ -430,8 +432,8 @@ impl Shard {
     /// The slots that are marked, or have entries in this database, or in any. Removes all marks.
     pub(crate) fn take_slots_to_flush(&mut self, db: Option<u16>) -> Vec<usize> {
         for (other, database) in self.databases.iter() {
-            if db.is_none_or(|db| db == other) && database.counts().entries.all > 0 {
-                for slot in (0..database.slots()).filter(|slot| !database.table(*slot).is_empty()) {
+            if db.is_none_or(|db| db == other) {
+                for slot in database.occupied().iter() {
                     self.flush_marks.insert(slot);
                 }
             }

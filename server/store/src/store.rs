@@ -17,6 +17,10 @@ use crate::snapshot::Backlog;
 use crate::totals::Totals;
 use crate::watch::{KeyWatcher, Watch};
 
+/// From this many slots of a shard on, a flush removes the whole database if it leaves nothing. That
+/// allocates nothing for each slot, but the next write must create the database again.
+const SLOTS_OF_A_WHOLE_FLUSH: usize = 32;
+
 /// The configuration of a store.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreConfig {
@@ -203,12 +207,19 @@ impl Store {
     pub fn flush_slots(&self, db: Option<u16>, chosen: &mut dyn FnMut(u16, bool) -> bool) -> Garbage {
         let mut garbage = Garbage::default();
         for mut shard in self.locked_shards() {
-            for index in shard.take_slots_to_flush(db) {
-                if chosen(shard.slot(index), shard.is_slot_empty(index, db)) {
-                    shard.clear_slot(index, db, &mut garbage);
-                    shard.flush_marks.insert(index);
-                }
+            let (mut slots, mut leaves_entries) = (shard.take_slots_to_flush(db), false);
+            slots.retain(|&index| {
+                let is_empty = shard.is_slot_empty(index, db);
+                let is_chosen = chosen(shard.slot(index), is_empty);
+                leaves_entries |= !is_chosen && !is_empty;
+                is_chosen
+            });
+            if leaves_entries || slots.len() < SLOTS_OF_A_WHOLE_FLUSH || db == Some(INTERNAL_DB) {
+                slots.iter().for_each(|&index| shard.clear_slot(index, db, &mut garbage));
+            } else {
+                shard.flush(|other| db.is_none_or(|db| db == other), &mut garbage);
             }
+            slots.iter().for_each(|&index| shard.flush_marks.insert(index));
             shard.void_loads(db);
         }
         garbage

@@ -1,12 +1,12 @@
 //! Walks over keys: SCAN, KEYS, RANDOMKEY, and the keys of a slot.
 
-use crate::UnixMillis;
 use crate::database::Database;
 use crate::entry::Entry;
 use crate::entry_ref::ValueRef;
 use crate::object_type::ObjectType;
 use crate::store::Store;
 use crate::table::CURSOR_BITS;
+use crate::{SLOTS, UnixMillis};
 
 /// After this many random picks without a live key, [`Store::random_key`] searches shard by shard
 /// and returns the first live key.
@@ -81,13 +81,29 @@ impl Store {
         position
     }
 
+    /// The first slot from `slot` on that has entries in the database. A slot that has an entry
+    /// during the whole call is never skipped.
+    pub fn first_occupied(&self, db: u16, slot: u16) -> Option<u16> {
+        let (placement, mut found) = (self.placement(), SLOTS);
+        // Adjacent slots belong to different shards, so these slots cover each shard once.
+        for start in (slot..SLOTS).take(self.cells().len()) {
+            if found < start {
+                break;
+            }
+            let shard = self.cell_of(start).lock();
+            let index = shard.database(db).and_then(|database| database.occupied().first_from(placement.index(start)));
+            found = index.map_or(found, |index| found.min(shard.slot(index)));
+        }
+        (found < SLOTS).then_some(found)
+    }
+
     /// Visits every key of the database, shard by shard.
     pub fn for_each_key(&self, db: u16, now: UnixMillis, visit: &mut dyn FnMut(&[u8], ObjectType)) {
         for shard in self.locked_shards() {
             let Some(database) = shard.database(db) else {
                 continue;
             };
-            for slot in 0..database.slots() {
+            for slot in database.occupied().iter() {
                 database.table(slot).iter().for_each(|entry| visit_key(entry, now, visit));
             }
         }
@@ -158,7 +174,7 @@ impl Store {
         (0..shards).find_map(|step| {
             let shard = self.cells()[(start + step) % shards].lock();
             let database = shard.database(db)?;
-            let mut entries = (0..database.slots()).flat_map(|slot| database.table(slot).iter());
+            let mut entries = database.occupied().iter().flat_map(|slot| database.table(slot).iter());
             entries.find(|entry| is_visible(entry, now)).map(|entry| entry.key().to_vec())
         })
     }
@@ -177,22 +193,28 @@ impl ScanCursor {
     /// Returns 0 after the last slot, which ends the scan.
     fn encode(self, store: &Store) -> u64 {
         let rank = self.shard * store.placement().slots_per_shard() + self.slot;
-        if rank >= usize::from(crate::SLOTS) { 0 } else { (rank as u64) << CURSOR_BITS | self.position }
+        if rank >= usize::from(SLOTS) { 0 } else { (rank as u64) << CURSOR_BITS | self.position }
     }
 }
 
 /// The cursor itself if its slot has entries, otherwise the start of the next slot with entries.
 /// `None` if the shard has no such slot.
 fn next_occupied(database: &Database, cursor: ScanCursor) -> Option<ScanCursor> {
-    let slot = (cursor.slot..database.slots()).find(|slot| !database.table(*slot).is_empty())?;
+    let slot = database.occupied().first_from(cursor.slot)?;
     let position = if slot == cursor.slot { cursor.position } else { 0 };
     Some(ScanCursor { slot, position, ..cursor })
 }
 
 /// A random slot of the database, weighted by its number of entries. `None` if the database has no
 /// entries.
-pub(crate) fn random_slot(database: &Database, draw: u64) -> Option<usize> {
-    pick_by_weight(draw, (0..database.slots()).map(|slot| database.table(slot).len()))
+fn random_slot(database: &Database, draw: u64) -> Option<usize> {
+    let mut left = (draw as usize).checked_rem(database.counts().entries.all)?;
+    database.occupied().iter().find(|slot| {
+        let entries = database.table(*slot).len();
+        let is_drawn = left < entries;
+        left = left.saturating_sub(entries);
+        is_drawn
+    })
 }
 
 /// A random index, weighted by `weights`. `None` if all weights are 0, or if another thread reduces

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::random::Random;
-use crate::{Expiry, SLOTS, StoreConfig};
+use crate::{Expiry, StoreConfig};
 
 const NOW: UnixMillis = 1_000_000;
 
@@ -119,4 +119,23 @@ fn a_slot_can_be_counted() {
     assert_eq!(store.count_in_slot(0, 9), 30);
     assert_eq!(store.count_in_slot(1, 9), 0);
     assert_eq!((store.entries_in_slot(0, 9), store.entries_in_slot(0, 10), store.entries_in_slot(1, 9)), (30, 0, 0));
+}
+
+#[test]
+fn the_first_occupied_slot_follows_writes_removals_and_flushes() {
+    let (store, mut random) = (Store::new(StoreConfig::default()), Random::new(1));
+    let mut occupied = BTreeSet::new();
+    for step in 0..3_000 {
+        let slot = slot_of(random.next() % 40);
+        match step % 5 {
+            0 | 1 => set(&store, 0, slot, Expiry::None),
+            2 | 3 => remove(&store, 0, slot),
+            _ => drop(store.flush_slots(None, &mut |other, _| other == slot)),
+        }
+        let _changed = if step % 5 < 2 { occupied.insert(slot) } else { occupied.remove(&slot) };
+        for from in [0, slot, slot + 1, slot_of(random.next()), SLOTS] {
+            assert_eq!(store.first_occupied(0, from), occupied.range(from..).next().copied(), "from {from}");
+        }
+    }
+    assert_eq!(store.first_occupied(1, 0), None);
 }

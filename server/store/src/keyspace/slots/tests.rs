@@ -171,6 +171,25 @@ fn a_flush_of_slots_empties_only_the_chosen_slots_and_invalidates_their_loads() 
 }
 
 #[test]
+fn a_flush_of_many_slots_keeps_the_other_databases_and_the_slots_that_are_not_chosen() {
+    for kept in [None, Some(SLOT)] {
+        let store = Store::new(StoreConfig::default());
+        (0..crate::SLOTS).for_each(|slot| set(&store, slot, 0, 1, b"v", Expiry::None));
+        set(&store, OTHER, 1, 1, b"v", Expiry::None);
+        let garbage = store.flush_slots(Some(0), &mut |slot, _| Some(slot) != kept);
+        let left = usize::from(kept.is_some());
+        assert_eq!((garbage.len(), store.len(0), store.len(1)), (usize::from(crate::SLOTS) - left, left, 1));
+        assert_eq!(store.first_occupied(0, 0), kept);
+        let mut marked = 0;
+        drop(store.flush_slots(Some(0), &mut |_, _| {
+            marked += 1;
+            false
+        }));
+        assert_eq!(marked, crate::SLOTS, "replicas may still have the entries");
+    }
+}
+
+#[test]
 fn a_version_changes_with_the_value_and_the_deadline() {
     let store = Store::new(StoreConfig::default());
     let key = store.key(0, SLOT, b"key");
