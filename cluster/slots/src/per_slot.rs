@@ -2,6 +2,7 @@
 //!
 //! Every node keeps a state and a topology for each epoch, and most epochs move only a few slots.
 //! With shared blocks, the next epoch costs time in proportion to these slots, not to all 16384.
+//! Equal neighbours share a block, too, so the table of a single node takes hardly any memory.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ const BLOCK: u16 = 64;
 /// One value for each slot. It is serialized as a plain list. Deserialization checks the length,
 /// because the data comes from a file or a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "Vec<T>", bound(deserialize = "T: Deserialize<'de>"))]
+#[serde(try_from = "Vec<T>", bound(deserialize = "T: Deserialize<'de> + PartialEq"))]
 pub(crate) struct PerSlot<T>(Box<[Arc<[T]>]>);
 
 /// The data does not have one value for each slot.
@@ -40,13 +41,43 @@ impl<T: Clone> PerSlot<T> {
     }
 }
 
-impl<T> PerSlot<T> {
+impl<T: PartialEq> PerSlot<T> {
     /// The value that `of` returns for each slot.
-    pub(crate) fn from_fn(mut of: impl FnMut(u16) -> T) -> Self {
-        let firsts = (0..SLOT_COUNT).step_by(usize::from(BLOCK));
-        PerSlot(firsts.map(|first| (first..first + BLOCK).map(&mut of).collect()).collect())
+    pub(crate) fn from_fn(of: impl FnMut(u16) -> T) -> Self {
+        Self::from_values((0..SLOT_COUNT).map(of))
     }
 
+    /// As a change by [`Self::get_mut`]. If all slots are set in order, equal blocks are shared.
+    pub(crate) fn set(&mut self, slot: u16, value: T)
+    where
+        T: Clone,
+    {
+        *self.get_mut(slot) = value;
+        if slot % BLOCK == BLOCK - 1 {
+            share_last(&mut self.0[..=usize::from(slot / BLOCK)]);
+        }
+    }
+
+    fn from_values(mut values: impl Iterator<Item = T>) -> Self {
+        let mut blocks = Vec::new();
+        for _ in 0..SLOT_COUNT / BLOCK {
+            blocks.push(values.by_ref().take(usize::from(BLOCK)).collect());
+            share_last(&mut blocks);
+        }
+        PerSlot(blocks.into())
+    }
+}
+
+/// Replaces the last block by the one before it, if they are equal.
+fn share_last<T: PartialEq>(blocks: &mut [Arc<[T]>]) {
+    if let [.., before, last] = blocks
+        && before == last
+    {
+        *last = Arc::clone(before);
+    }
+}
+
+impl<T> PerSlot<T> {
     /// # Panics
     /// When `slot` is not below [`SLOT_COUNT`].
     #[inline]
@@ -65,15 +96,14 @@ impl<T> PerSlot<T> {
     }
 }
 
-impl<T> TryFrom<Vec<T>> for PerSlot<T> {
+impl<T: PartialEq> TryFrom<Vec<T>> for PerSlot<T> {
     type Error = WrongSlotCount;
 
     fn try_from(values: Vec<T>) -> Result<Self, WrongSlotCount> {
         if values.len() != usize::from(SLOT_COUNT) {
             return Err(WrongSlotCount(values.len()));
         }
-        let mut values = values.into_iter();
-        Ok(PerSlot((0..SLOT_COUNT / BLOCK).map(|_| values.by_ref().take(usize::from(BLOCK)).collect()).collect()))
+        Ok(PerSlot::from_values(values.into_iter()))
     }
 }
 
@@ -93,6 +123,17 @@ mod tests {
         let bytes = postcard::to_vec(&list).unwrap();
         assert_eq!(postcard::to_vec(&values).unwrap(), bytes);
         assert_eq!(postcard::from_bytes::<PerSlot<u16>>(&bytes).unwrap(), values);
+    }
+
+    #[test]
+    fn equal_neighbours_share_a_block_until_one_of_them_changes() {
+        let distinct = |values: &PerSlot<u16>| values.0.chunk_by(Arc::ptr_eq).count();
+        let mut values = PerSlot::from_fn(|slot| slot / (SLOT_COUNT / 2));
+        assert_eq!(distinct(&values), 2);
+        (0..SLOT_COUNT).for_each(|slot| values.set(slot, 7));
+        assert_eq!(distinct(&values), 1);
+        values.set(0, 8);
+        assert!(values.iter().filter(|(_, value)| **value != 7).eq([(0, &8)]));
     }
 
     #[test]

@@ -116,7 +116,7 @@ impl Topology {
     /// Takes one slot from a state with the same members.
     fn update_slot(&mut self, state: &ClusterState, slot: u16) {
         self.owners[usize::from(slot)] = owner_in(&self.nodes, state, slot);
-        *self.copies.get_mut(slot) = Copies::of(&self.nodes, state, slot);
+        self.copies.set(slot, Copies::of(&self.nodes, state, slot));
     }
 
     /// The version, which rises by one with every change.

@@ -58,7 +58,7 @@ impl ClusterState {
                 running.settle(&mut state, target);
             }
             if state != *before {
-                *Arc::make_mut(&mut self.slots).get_mut(slot) = state;
+                Arc::make_mut(&mut self.slots).set(slot, state);
             }
         }
         self.count_loss(losses);
