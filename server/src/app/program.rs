@@ -30,6 +30,7 @@ use super::start::error::StartError;
 use super::start::signals::Signals;
 use super::start::{data_lock, logging, process_list, required_feeds, summary, tables};
 use crate::app::start::sidecar;
+use crate::base::memory;
 use crate::node::Node;
 
 /// Threads for loads and housekeeping. Requests have threads of their own.
@@ -226,12 +227,13 @@ async fn serve(config: &Config, background: &Handle) -> Result<ExitCode, StartEr
     Ok(if keeps_keys { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Logs the summary of the start, and then the advice about the tables.
+/// Ends the start: logs its summary and the advice about the tables, and returns its memory.
 async fn announce(node: &Node, config: &Config, ports: Ports, served: Option<ServedTables>) -> ! {
     summary::log_when_ready(node, config, ports).await;
     if let Some(served) = served {
         tables::log_advice(served);
     }
+    memory::end_start();
     std::future::pending().await
 }
 

@@ -9,6 +9,7 @@
 pub mod weighing;
 
 mod capacity;
+mod code;
 mod growth;
 
 pub use capacity::limit_for;
@@ -139,6 +140,13 @@ pub fn keep_empty_pages() {
 /// Returns empty pages to the system, and stops after about `bytes` bytes. Returns their size.
 pub fn give_back(bytes: u64) -> u64 {
     mimalloc::return_empty(usize::try_from(bytes).unwrap_or(usize::MAX)) as u64
+}
+
+/// Returns the memory that only the start has needed. Call it when the process is ready.
+pub fn end_start() {
+    request_trim();
+    give_back(u64::MAX);
+    code::release_code();
 }
 
 /// Bytes of physical memory of the machine, or 0 if the system does not say.

@@ -21,6 +21,7 @@ use super::listeners::SidecarListeners;
 use super::postgres_port::PostgresPort;
 use super::signals::Signals;
 use crate::app::config::{Config, PostgresPortConfig};
+use crate::base::memory;
 use crate::front::http::sidecar;
 use crate::front::tls::ClientTls;
 
@@ -39,6 +40,7 @@ pub(crate) async fn run(config: &Config, background: &Handle) -> Result<ExitCode
     let (is_draining, stop) = (Arc::new(AtomicBool::new(false)), CancellationToken::new());
     let serving = sidecar::serve([http, metrics], Arc::clone(&counters), Arc::clone(&is_draining), stop.clone());
     info!(version = env!("CARGO_PKG_VERSION"), postgres_port, http_port, metrics_port, "accepting connections");
+    memory::end_start();
     let ending = async {
         let signal = signals.next().await;
         is_draining.store(true, Relaxed);

@@ -1,0 +1,63 @@
+//! Takes the binary's code out of the resident memory, because a third of it runs only at the start.
+//!
+//! The pages stay in the page cache, where the kernel can reclaim them early. Their next use maps
+//! them again.
+
+use std::ops::Range;
+
+/// Unmaps the pages of the binary that the process has not changed.
+pub(super) fn release_code() {
+    let mappings = std::fs::read_to_string("/proc/self/smaps").unwrap_or_default();
+    let binary = std::env::current_exe().unwrap_or_default();
+    for range in unchanged_parts(&mappings, &binary.to_string_lossy()) {
+        let start = std::ptr::without_provenance_mut(range.start);
+        // SAFETY: the range is read-only, and all its pages equal the file's, from which the kernel
+        // maps them again. The binary itself is never unmapped.
+        unsafe { libc::madvise(start, range.len(), libc::MADV_DONTNEED) };
+    }
+}
+
+/// The read-only mappings of `file` without anonymous pages. The loader's relocations and a
+/// debugger's breakpoints are in such pages.
+fn unchanged_parts(mappings: &str, file: &str) -> Vec<Range<usize>> {
+    let (mut parts, mut candidate) = (Vec::new(), None);
+    for line in mappings.lines() {
+        match Vec::from_iter(line.split_whitespace().take(2))[..] {
+            ["Anonymous:", "0"] => parts.extend(candidate.take()),
+            [field, _] if field.ends_with(':') => {}
+            [range, "r--p" | "r-xp"] if line.find('/').is_some_and(|at| &line[at..] == file) => {
+                let address = |text| usize::from_str_radix(text, 16).ok();
+                candidate = range.split_once('-').and_then(|(start, end)| Some(address(start)?..address(end)?));
+            }
+            _ => candidate = None,
+        }
+    }
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unchanged_read_only_pages_of_the_binary_are_released() {
+        let mapping = |head: &str, anonymous: u32| format!("{head}\nRss:  8 kB\nAnonymous:  {anonymous} kB\n");
+        let mappings = [
+            mapping("1000-2000 r--p 00000000 fe:00 7    /opt/my app/forebay", 0),
+            mapping("2000-5000 r-xp 00001000 fe:00 7    /opt/my app/forebay", 0),
+            mapping("5000-6000 r--p 00004000 fe:00 7    /opt/my app/forebay", 4),
+            mapping("6000-7000 rw-p 00005000 fe:00 7    /opt/my app/forebay", 0),
+            mapping("7000-8000 r-xp 00000000 00:00 0", 0),
+            mapping("8000-9000 r-xp 00000000 fe:00 9    /usr/lib/libc.so.6", 0),
+        ];
+        assert_eq!(unchanged_parts(&mappings.concat(), "/opt/my app/forebay"), [0x1000..0x2000, 0x2000..0x5000]);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_process_goes_on_with_less_resident_code() {
+        let before = super::super::total_and_code().1;
+        release_code();
+        assert!(super::super::total_and_code().1 < before);
+    }
+}
