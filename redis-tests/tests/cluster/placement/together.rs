@@ -52,11 +52,7 @@ fn a_flush_shares_the_call_of_its_pipeline_and_informs_tracking_clients() {
     const ROUNDS: usize = 100;
     let mut cluster = Cluster::start(ClusterOptions::with("--placement together"));
     cluster.add_frontend(&[0]);
-    let calls = || -> usize {
-        let page = cluster.frontends[0].page("/metrics");
-        let samples = page.lines().filter(|line| line.starts_with("forebay_peer_calls_total"));
-        samples.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum()
-    };
+    let calls = || calls_of_frontend(&cluster);
     let lines = ["SET a 1", "GET a", "FLUSHDB", "GET a", "SET b 1", "FLUSHDB LATER", "DEL b"];
     let expected = ["+OK", r#""1""#, "+OK", "nil", "+OK", "-ERR syntax error", ":1"];
     let requests = lines.map(|line| line.split(' ').map(str::to_owned).collect::<Vec<_>>());
@@ -74,6 +70,60 @@ fn a_flush_shares_the_call_of_its_pipeline_and_informs_tracking_clients() {
         assert_eq!(replies.iter().map(Reply::to_string).collect::<Vec<_>>(), expected, "at {process}");
         assert_eq!(tracking.read_raw().expect("a push"), b">2\r\n$10\r\ninvalidate\r\n_\r\n", "at {process}");
     }
+}
+
+#[test]
+fn commands_without_keys_share_the_call_of_their_pipeline_and_keep_its_order() {
+    const ROUNDS: usize = 100;
+    let mut cluster = Cluster::start(ClusterOptions::with("--placement together"));
+    cluster.add_frontend(&[0]);
+    let steps = [
+        ("DBSIZE", ":0"),
+        ("GET a", "nil"),
+        ("EVAL return(redis.call('SET','a','1')) 0", "+OK"),
+        ("GET a", r#""1""#),
+        ("KEYS *", r#"["a"]"#),
+        ("RENAME a b", "+OK"),
+        ("RANDOMKEY", r#""b""#),
+        ("DEL b", ":1"),
+        ("RANDOMKEY", "nil"),
+    ];
+    let requests = steps.map(|(line, _)| line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+    let before = calls_of_frontend(&cluster);
+    for process in cluster.nodes.iter().chain(&cluster.frontends) {
+        let mut client = process.connect();
+        // Each of the first three requests begins the pipeline in some rounds.
+        for first in (0..3).cycle().take(ROUNDS) {
+            let replies =
+                Vec::from_iter(client.pipeline(&requests[first..]).expect("replies").iter().map(Reply::to_string));
+            assert_eq!(replies, steps.map(|(_, reply)| reply)[first..], "at {process}");
+        }
+    }
+    let calls = calls_of_frontend(&cluster) - before;
+    assert!(calls < 2 * ROUNDS, "{calls} calls");
+}
+
+#[test]
+fn commands_about_all_keys_ask_only_the_owner() {
+    const ROUNDS: usize = 100;
+    let mut cluster = Cluster::start(ClusterOptions::with("--placement together"));
+    cluster.add_frontend(&[0]);
+    let mut client = cluster.frontends[0].connect();
+    assert_eq!(client.command("SET a 1"), Reply::ok());
+    for (command, expected) in [("DBSIZE", ":1"), ("KEYS *", r#"["a"]"#), ("SCAN 0", r#"["0", ["a"]]"#)] {
+        let before = calls_of_frontend(&cluster);
+        for _ in 0..ROUNDS {
+            assert_eq!(client.command(command).to_string(), expected);
+        }
+        let calls = calls_of_frontend(&cluster) - before;
+        assert!(calls < 2 * ROUNDS, "{calls} calls for {command}");
+    }
+}
+
+fn calls_of_frontend(cluster: &Cluster) -> usize {
+    let page = cluster.frontends[0].page("/metrics");
+    let samples = page.lines().filter(|line| line.starts_with("forebay_peer_calls_total"));
+    samples.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum()
 }
 
 #[test]

@@ -60,6 +60,11 @@ impl Command {
         self.spec.everywhere.is_some() && uses_keys && !self.is_internal()
     }
 
+    /// True if the command only walks over keys, so that a node without slots has no part in it.
+    pub fn is_for_owners(&self) -> bool {
+        self.covers_all_slots() && self.spec.flags.contains(Flags::BORROWS_LOCKS)
+    }
+
     /// True for FLUSHDB and FLUSHALL.
     #[inline]
     pub fn is_flush(&self) -> bool {

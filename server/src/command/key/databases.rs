@@ -12,6 +12,8 @@ use crate::redis::tracking;
 
 const DANGEROUS: Categories = Categories::KEYSPACE.union(Categories::DANGEROUS);
 const ALL_SHARDS_SUCCEED: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
+pub(super) const READS_ALL_KEYS: Flags = Flags::READONLY.union(Flags::BORROWS_LOCKS).union(Flags::CONTINUES_BATCH);
+
 const HIDES_ROWS: &str =
     "ERR SWAPDB is not allowed with database 0, because other keys could then hide the rows of its read-only groups";
 
@@ -22,7 +24,7 @@ const NO_SWAP: &str = "ERR SWAPDB is not allowed in cluster mode";
 const FREED_AT_ONCE: u64 = 1 << 20;
 
 pub(crate) const TABLE: &[Spec] = &[
-    Spec::new("dbsize", 1, Flags::READONLY.union(Flags::BORROWS_LOCKS).union(Flags::FAST), Categories::KEYSPACE)
+    Spec::new("dbsize", 1, READS_ALL_KEYS.union(Flags::FAST), Categories::KEYSPACE)
         .on_node(dbsize)
         .everywhere(Merge::Sum)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
@@ -52,7 +54,7 @@ pub(crate) const TABLE: &[Spec] = &[
             "Removes all keys of the database.",
             "[ASYNC | SYNC]",
         ),
-    Spec::new("randomkey", 1, Flags::READONLY.union(Flags::BORROWS_LOCKS), Categories::KEYSPACE)
+    Spec::new("randomkey", 1, READS_ALL_KEYS, Categories::KEYSPACE)
         .on_node(randomkey)
         .everywhere(Merge::Any)
         .tips(&["request_policy:all_shards", "nondeterministic_output"])

@@ -9,6 +9,7 @@ use forebay_origin::is_query_key;
 use forebay_resp::{Reply, format_double};
 use forebay_store::{Keyspace, ObjectType};
 
+use super::databases::READS_ALL_KEYS;
 use crate::base::error::CommandError;
 use crate::base::glob;
 use crate::command::call::spec::{Categories, Flags, Merge, Spec};
@@ -36,24 +37,19 @@ pub(crate) const TABLE: &[Spec] = &[
             "Lists keys of the node's own slots, as its part of a scan of the whole cluster.",
             "slot position life share [MATCH pattern] [COUNT count] [TYPE type]",
         ),
-    Spec::new(
-        "keys",
-        2,
-        Flags::READONLY.union(Flags::BORROWS_LOCKS),
-        Categories::KEYSPACE.union(Categories::DANGEROUS),
-    )
-    .on_node(keys)
-    .everywhere(Merge::Append)
-    .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
-    .differs("Lists only keys in the cache.")
-    .docs(
-        "generic",
-        "1.0.0",
-        "O(N), N being the number of keys in the database",
-        "Lists the keys of the database that match a pattern.",
-        "pattern",
-    ),
-    Spec::new("scan", -2, Flags::READONLY.union(Flags::BORROWS_LOCKS), Categories::KEYSPACE)
+    Spec::new("keys", 2, READS_ALL_KEYS, Categories::KEYSPACE.union(Categories::DANGEROUS))
+        .on_node(keys)
+        .everywhere(Merge::Append)
+        .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
+        .differs("Lists only keys in the cache.")
+        .docs(
+            "generic",
+            "1.0.0",
+            "O(N), N being the number of keys in the database",
+            "Lists the keys of the database that match a pattern.",
+            "pattern",
+        ),
+    Spec::new("scan", -2, READS_ALL_KEYS, Categories::KEYSPACE)
         .on_node(scan)
         .everywhere(Merge::Scan)
         .tips(&["nondeterministic_output", "request_policy:special"])
@@ -114,7 +110,9 @@ fn scan_own(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let mut position = if life == i64::from(*PROCESS) && slot < SLOT_COUNT { position.unsigned_abs() } else { 0 };
     let mut found = Elements::default();
     let mut seen = 0;
+    let (store, db) = (&call.node.store, call.session.db);
     while slot < SLOT_COUNT {
+        let mut next = slot + 1;
         if topology.is_here(slot) {
             if seen >= count {
                 break;
@@ -124,12 +122,16 @@ fn scan_own(call: &mut Call<'_>) -> Result<Flow, CommandError> {
                     found.push(key);
                 }
             };
-            position = call.node.store.scan_slot(call.session.db, slot, position, count, &mut seen, call.now, visit);
+            let before = seen;
+            position = store.scan_slot(db, slot, position, count, &mut seen, call.now, visit);
             if position != 0 {
                 break;
             }
+            if seen == before {
+                next = store.first_occupied(db, next).unwrap_or(SLOT_COUNT).min(SLOT_COUNT);
+            }
         }
-        (slot, position) = (slot + 1, 0);
+        (slot, position) = (next, 0);
     }
     // A slot that has left this node may be empty here, although the topology still lists it.
     if call.node.roles.moved_after(topology.epoch()).is_some() {

@@ -14,7 +14,8 @@
 //! 6. A transaction is sent only if no read has left for a replica. Later reads go to the owners.
 //! 7. With `together`, slots have several owners during a move or after a failover. A request for a
 //!    second owner waits for its turn, and for the suspensions of the client's writes here.
-//! 8. A flush is sent only if all requests under way are in one bundle, for the owner of all slots.
+//! 8. A request without keys, such as DBSIZE, is sent only if all requests under way are in one
+//!    bundle, for the owner of all slots. Later reads go there, too.
 
 mod transactions;
 
@@ -29,7 +30,9 @@ use smallvec::SmallVec;
 use super::{Batch, Prepared};
 use crate::base::clock::Instant;
 use crate::command::acl::screen;
+use crate::command::call::AsyncAction;
 use crate::command::call::command::Command;
+use crate::command::call::spec::Merge;
 use crate::command::session::Session;
 use crate::command::session::ahead::{Ahead, RequestState};
 use crate::core::member::reads::{ReadRoutes, RemoteReads};
@@ -86,6 +89,10 @@ impl<'b> Batch<'_, 'b> {
     ) -> Step {
         let is_here = |key: &Key<'_>| self.topology.is_here(key.slot());
         let is_spread = !self.topology.is_alone() && !self.topology.is_together();
+        let is_for_sole_owner = matches!(wait, Wait::AsyncAction(AsyncAction::Everywhere(_)))
+            && self.sole_owner(at).is_some()
+            && !session.could_overtake(&self.topology);
+        let wait = if is_for_sole_owner { Wait::Ahead } else { wait };
         match wait {
             Wait::Ahead => {
                 self.send_ahead(at, session, reply.protocol());
@@ -102,8 +109,8 @@ impl<'b> Batch<'_, 'b> {
     }
 
     /// Stops at the first request that must wait for its turn, because later requests might
-    /// overtake it. A request must wait if it does not run on keys, if a check such as that for
-    /// `CLIENT PAUSE` stops it ([`gates`]), or if no single node owns its keys.
+    /// overtake it. A request must wait if it runs on this node without keys, if a check such as that
+    /// for `CLIENT PAUSE` stops it ([`gates`]), or if no single node owns its keys.
     fn send_ahead(&self, first: usize, session: &mut Session, protocol: Protocol) {
         let lanes = Lanes::new(self, first, session);
         let mut plan =
@@ -112,7 +119,7 @@ impl<'b> Batch<'_, 'b> {
         plan.ahead.read.set_protocol(protocol);
         while let Some(at) = Some(first + plan.ahead.order.len()).filter(|at| *at < self.requests.len()) {
             let state = plan.place(at, session).or_else(|| plan.place_transaction(at, session));
-            let Some(state) = state.or_else(|| plan.place_flush(at, session)) else { break };
+            let Some(state) = state.or_else(|| plan.place_without_keys(at, session)) else { break };
             plan.ahead.order.push_back(state);
         }
         let Plan { mut ahead, bundles, .. } = plan;
@@ -120,6 +127,19 @@ impl<'b> Batch<'_, 'b> {
             ahead.add_bundle(requests.send(&self.engine.node, &self.topology, &node.peer_address), node.incarnation);
         }
         session.ahead = (!ahead.is_empty()).then_some(ahead);
+    }
+
+    /// The other node that owns all slots, if request `at` may use any key and names none. That
+    /// node's part is the whole command ([`everywhere`]). A scan is left out, because its cursor
+    /// has another form in a cluster.
+    fn sole_owner(&self, at: usize) -> Option<&TopologyNode> {
+        let Prepared { command, keys, .. } = self.requests[at];
+        let (command, owner) = (command?, self.topology.owner_of(0)?);
+        let is_script = command.spec.code.is_some() && keys.is_ok_and(|keys| self.keys_at(keys).is_empty());
+        let is_whole = is_script || command.is_for_owners() && command.spec.everywhere != Some(Merge::Scan);
+        // Until a restarted node has joined, the topology may name its former run as the owner.
+        let is_other = owner.id != self.engine.node.identity.node_id && everywhere::may_own(owner);
+        (is_whole && is_other && self.topology.are_all_owners(|it| it.number == owner.number)).then_some(owner)
     }
 
     /// True if no rule or gate stops request `at`.
@@ -170,16 +190,19 @@ impl<'p> Plan<'p, '_, '_> {
         Some(RequestState::Sent(bundle))
     }
 
-    /// Adds a flush to the bundle for the owner of all slots, which saves its own round trip. That
-    /// owner's part is the whole command ([`everywhere`]).
-    fn place_flush(&mut self, at: usize, session: &Session) -> Option<RequestState> {
-        let (batch, [(target, requests)]) = (self.batch, &mut self.bundles[..]) else { return None };
-        let command = batch.command(at).filter(|command| command.is_flush() && !session.caller.is_relayed)?;
-        let is_target = |owner: &TopologyNode| owner.number == target.node.number && everywhere::may_own(owner);
-        (!target.has_replicas && batch.topology.are_all_owners(is_target) && batch.may_run(at, session)).then(|| {
-            requests.add_args(command, batch.requests[at].args);
-            RequestState::Sent(0)
-        })
+    /// Adds request `at` to the bundle for the [owner of all slots](Batch::sole_owner), which saves
+    /// its own round trip.
+    fn place_without_keys(&mut self, at: usize, session: &Session) -> Option<RequestState> {
+        let batch = self.batch;
+        let (command, target) = (batch.command(at)?, Target::owner(batch.sole_owner(at)?));
+        let has_others = self.bundles.iter().any(|(known, _)| !known.is_same(&target));
+        if has_others || session.caller.is_relayed || !batch.may_run(at, session) {
+            return None;
+        }
+        self.lanes = None;
+        let bundle = self.bundle_to(target, session);
+        self.bundles[bundle].1.add_args(command, batch.requests[at].args);
+        Some(RequestState::Sent(bundle))
     }
 
     /// False if the next request could overtake an earlier one at another owner.

@@ -1,9 +1,6 @@
 //! WAIT and WAITAOF: the number of replicas, or of their logs, that hold a client's writes.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
-use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::peer::PeerCall;
 use forebay_cluster::state::Incarnation;
 use forebay_resp::{Args, Protocol, Reply, take_number};
@@ -13,8 +10,8 @@ use crate::base::error::CommandError;
 use crate::command::call::ReplicaWait;
 use crate::command::session::{EntryPort, Session};
 use crate::engine::Engine;
-use crate::engine::remote::forward;
 use crate::engine::remote::forward::ForwardOutcome;
+use crate::engine::remote::{everywhere, forward};
 
 impl Engine {
     /// Waits until `goal.wanted` replicas hold the session's writes, or until the time limit, and
@@ -118,10 +115,8 @@ impl Engine {
         if topology.count_here() > 0 {
             return Vec::new();
         }
-        let owners: BTreeSet<_> = (0..SLOT_COUNT).filter_map(|slot| Some(topology.owner_of(slot)?.number)).collect();
-        let members = topology.nodes().iter().filter(|member| owners.contains(&member.number));
         let ask = |member| self.ask(session, self.resolved(args), args.iter(), Protocol::Resp2, &topology, member);
-        members.map(|member| (member.incarnation, ask(member))).collect()
+        everywhere::owners(&topology).into_iter().map(|member| (member.incarnation, ask(member))).collect()
     }
 }
 

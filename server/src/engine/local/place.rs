@@ -181,9 +181,7 @@ impl Engine {
                 Ok(None)
             }
             Route::To(_) if session.could_overtake(topology) => Ok(Some(Step::Wait(Wait::PendingRevocations))),
-            Route::To(_) if request.turn.is_in_pipeline && keys.len() == request.keys.unwrap_or_default().len() => {
-                Ok(Some(Step::Wait(Wait::Ahead)))
-            }
+            Route::To(_) if request.turn.is_in_pipeline => Ok(Some(Step::Wait(Wait::Ahead))),
             Route::To(owner) => {
                 let target = self.replica_for(session, request, keys).unwrap_or(Target::owner(owner));
                 self.forward(session, request, keys, target, reply).map(Some)

@@ -1,4 +1,4 @@
-//! Commands about all keys: every node runs them on its own keys, and the replies are merged.
+//! Commands about all keys: every owner runs them on its own keys, and the replies are merged.
 //!
 //! **Invariant.** *The parts of a command such as KEYS or FLUSHALL cover each slot exactly once.* The
 //! sender chooses a topology in which each slot has one owner. A node's part counts only if the node
@@ -65,17 +65,20 @@ impl Engine {
         merge: Merge,
         retries: &mut RetryBudget,
     ) -> Result<(), CommandError> {
-        let writes = self.resolved(args).spec.flags.contains(Flags::WRITE);
-        let (is_flush, mut is_begun) = (self.resolved(args).is_flush(), false);
+        let command = self.resolved(args);
+        let (writes, mut is_begun) = (command.spec.flags.contains(Flags::WRITE), false);
         // The nodes' own commands concern loaded entries and epochs, and lost slots have neither.
-        let skips_lost = self.resolved(args).is_internal();
+        let skips_lost = command.is_internal();
         let error = |error, is_begun| if is_begun { unsure::after_a_part(error, unsure::SOME_NODES) } else { error };
         loop {
             let topology =
                 self.topology_with_owners(skips_lost, retries).await.map_err(|down| error(down, is_begun))?;
-            // A node without slots has nothing to flush. But this node's part also informs its tracking clients.
-            let has_part =
-                |it: &&Member| !is_flush || topology.owns_any(it.number) || topology.number_here() == Some(it.number);
+            // This node's part of a flush also informs its tracking clients.
+            let has_part = |it: &&Member| {
+                !command.is_for_owners()
+                    || topology.owns_any(it.number)
+                    || command.is_flush() && topology.number_here() == Some(it.number)
+            };
             let members: Vec<_> = topology.nodes().iter().filter(|member| may_own(member)).filter(has_part).collect();
             match self.run_on_members(session, args, reply.protocol(), &topology, &members).await? {
                 Parts::Answered(parts) => {
@@ -105,7 +108,7 @@ impl Engine {
     ) -> Result<(), CommandError> {
         loop {
             let topology = self.complete_topology(retries).await?;
-            let mut members: Vec<_> = topology.nodes().iter().filter(|member| may_own(member)).collect();
+            let mut members = owners(&topology);
             let drawn = topology.owner_of(rand::random::<u16>() % SLOT_COUNT).map(|owner| owner.number);
             members.sort_by_key(|member| Some(member.number) != drawn);
             match self.first_reply(session, args, reply.protocol(), &topology, &members).await? {
@@ -234,6 +237,11 @@ pub(in crate::engine) enum Parts {
     /// A member could not be asked, or a slot has moved. Try again when the topology has reached this
     /// epoch. `has_replies` is true if some members have run the request.
     Again { epoch: u64, has_replies: bool },
+}
+
+/// The members that own slots.
+pub(in crate::engine) fn owners(topology: &Topology) -> Vec<&Member> {
+    topology.nodes().iter().filter(|member| topology.owns_any(member.number)).collect()
 }
 
 /// True if this member may own slots. A member that is down owns none.

@@ -1,6 +1,6 @@
 //! SCAN over all nodes. The slots are listed in order, each by its owner.
 //!
-//! A step asks all nodes at the same time to continue from the cursor through their own slots
+//! A step asks all owners at the same time to continue from the cursor through their own slots
 //! (`FOREBAY.SCAN`). Each lists some keys and returns the point where it stopped. The step's result
 //! ends at the lowest of these points, because up to there all slots are listed. Keys beyond it are
 //! dropped, and the next step lists them again.
@@ -8,7 +8,7 @@
 //! Invariant: a key that exists from the beginning of a scan to its end is listed, even if nodes
 //! join, leave or die in between.
 //!
-//! - Every slot is listed: a step counts only if all nodes answered for the same epoch, in which
+//! - Every slot is listed: a step counts only if all owners answered for the same epoch, in which
 //!   each slot has one owner.
 //! - A position within a slot is valid only for the process that returned it. Another process has
 //!   the keys in another order, and lists the slot from its beginning.
@@ -18,7 +18,7 @@ use forebay_cluster::{SLOT_COUNT, Topology, TopologyNode as Member, slot_of};
 use forebay_resp::{Args, Reply, take_number};
 use forebay_store::CURSOR_BITS;
 
-use super::everywhere::{Parts, may_own};
+use super::everywhere::{Parts, owners};
 use super::forward;
 use super::merge::unexpected_reply;
 use super::retries::RetryBudget;
@@ -60,7 +60,7 @@ impl Engine {
         loop {
             let topology = self.complete_topology(retries).await?;
             screen::request(&self.node, session, self.resolved(args), args)?;
-            let members: Vec<_> = topology.nodes().iter().filter(|member| may_own(member)).collect();
+            let members = owners(&topology);
             let parts = self.parts_of_scan(session, args, reply, cursor, &topology, &members).await?;
             let Some(parts) = parts else {
                 self.wait_for_epoch_or_fail(topology.epoch() + 1, retries).await?;
@@ -85,8 +85,7 @@ impl Engine {
         topology: &Topology,
         members: &[&Member],
     ) -> Result<Option<Vec<Listing>>, CommandError> {
-        let owners = if topology.is_together() { 1 } else { members.len() as u64 };
-        let numbers = [cursor.slot.into(), cursor.position, cursor.process.into(), owners];
+        let numbers = [cursor.slot.into(), cursor.position, cursor.process.into(), members.len() as u64];
         let numbers = numbers.map(|number| number.to_string());
         let options = (2..args.len()).filter_map(|at| args.get(at));
         let part: Vec<&[u8]> = [b"FOREBAY.SCAN".as_slice()]
