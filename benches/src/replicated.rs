@@ -34,6 +34,9 @@ pub(crate) struct Options {
     /// The values of --min-acks. With 2, Valkey gets WAIT 1 behind each pipeline that writes.
     #[arg(long, value_delimiter = ',', default_value = "1,2", value_parser = clap::value_parser!(u8).range(1..=2))]
     acks: Vec<u8>,
+    /// Valkey gets no WAIT, so only Forebay's writes wait for a replica.
+    #[arg(long)]
+    without_wait: bool,
     /// Rounds of each route.
     #[arg(long, default_value_t = 5, value_parser = count::<usize>())]
     rounds: usize,
@@ -85,7 +88,7 @@ fn start_routes(options: &Options, acks: u8) -> Result<Vec<Route>, Failure> {
     }
     let valkey = options.valkey.as_ref().ok_or(Failure::NoValkey)?;
     let (valkey, forebay) = (Kind::valkey(valkey, 1), Program::new(&forebay_binary()?, &[]));
-    let mut routes = vec![Route::to_valkey(&valkey, acks)?];
+    let mut routes = vec![Route::to_valkey(&valkey, acks > 1 && !options.without_wait)?];
     if acks == 1 {
         routes.push(Route::to_twemproxy(&valkey)?);
     }

@@ -1,5 +1,7 @@
 //! Measures the times of a save and of a load, and what a save costs other clients.
 
+mod collections;
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,6 +28,9 @@ pub(crate) struct Options {
     /// Size of a value in bytes.
     #[arg(long, default_value_t = 64)]
     value: usize,
+    /// Measure writes to collections of 200 MB during a save instead.
+    #[arg(long)]
+    collections: bool,
     /// Number of rounds.
     #[arg(long, default_value_t = 3, value_parser = count::<usize>())]
     rounds: usize,
@@ -79,6 +84,9 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             file: "data/snapshot.rdb",
         },
     ];
+    if options.collections {
+        return collections::run(&savers, options.rounds);
+    }
     let progress = Progress::new(savers.len() * (1 + options.rounds));
     let mut filled = Vec::new();
     for saver in &savers {

@@ -75,14 +75,9 @@ impl Entry {
 }
 
 impl Route {
-    pub(super) fn to_valkey(kind: &Kind, acks: u8) -> Result<Route, Failure> {
+    pub(super) fn to_valkey(kind: &Kind, waits: bool) -> Result<Route, Failure> {
         let all = start_valkey(kind)?;
-        Ok(Route {
-            name: "Valkey".to_owned(),
-            waits: acks > 1,
-            address: all[0].address(),
-            servers: Servers::Valkey(all, None),
-        })
+        Ok(Route { name: "Valkey".to_owned(), waits, address: all[0].address(), servers: Servers::Valkey(all, None) })
     }
 
     pub(super) fn to_twemproxy(kind: &Kind) -> Result<Route, Failure> {

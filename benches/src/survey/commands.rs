@@ -21,6 +21,9 @@ const CASES: &str = include_str!("cases.txt");
 const PIPELINE: usize = 16;
 const SMALL: usize = 1_000;
 
+/// The beginning of a case without a pipeline.
+const LONE: &str = "lone: ";
+
 /// A round repeats its requests for this long.
 const ROUND: Duration = Duration::from_millis(15);
 
@@ -61,10 +64,16 @@ pub(super) fn measure(
     let mut findings = Vec::new();
     for case in cases().filter(is_wanted) {
         let runs = if size <= SMALL { PIPELINE } else { 1 };
-        let requests = Vec::from_iter((0..runs).flat_map(|n| requests(case, n, size)));
+        let lone = case.strip_prefix(LONE);
+        let requests = (0..runs).flat_map(|n| requests(lone.unwrap_or(case), n, size));
         let script = if is_in_script { &["EVAL", CALL, "0"].map(str::to_owned)[..] } else { &[] };
-        let bytes = Vec::from_iter(requests.iter().flat_map(|words| encode(&[script, words].concat())));
-        let time = |server: &mut Timed| Ok(server.time(|client| client.ask_all(&bytes, requests.len()))? / runs as u32);
+        let requests = Vec::from_iter(requests.map(|words| encode(&[script, &words].concat())));
+        let pipeline = requests.concat();
+        let ask = |client: &mut Client| match lone {
+            Some(_) => requests.iter().try_for_each(|request| client.ask(request)),
+            None => client.ask_all(&pipeline, requests.len()),
+        };
+        let time = |server: &mut Timed| Ok(server.time(ask)? / runs as u32);
         findings.push(Finding::measure(
             (interface, case, size),
             options.rounds,
