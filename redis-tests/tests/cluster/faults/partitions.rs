@@ -70,6 +70,25 @@ fn a_partition_loses_no_write_that_two_nodes_acknowledged() {
     }
 }
 
+#[test]
+fn an_owner_that_is_cut_off_lists_no_old_keys() {
+    let cluster = partitioned_cluster("--placement together");
+    assert_eq!(cluster.nodes[0].connect().command("SET old 1"), Reply::ok());
+    let owner = cluster.owner_of("old");
+    let rest = cluster.others(owner);
+    cluster.network.cut(&[owner], &rest);
+    assert!(eventually(TIMEOUT, || cluster.nodes[rest[0]].connect().command("DEL old") == Reply::Integer(1)));
+    std::thread::scope(|scope| {
+        for command in ["DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY"] {
+            let mut client = cluster.nodes[owner].connect();
+            scope.spawn(move || {
+                let reply = client.command(command);
+                assert!(reply.is_error("CLUSTERDOWN"), "{command}: {reply}");
+            });
+        }
+    });
+}
+
 /// With `--min-acks 1` a write may be lost, but a key never has two owners. After the majority has
 /// acknowledged a write of a key, the minority acknowledges no further write of this key. Soon it
 /// acknowledges no write at all.

@@ -1,4 +1,4 @@
-//! Takes the binary's code out of the resident memory, because a third of it runs only at the start.
+//! Takes the binary's code out of the resident memory, because much of it runs only at the start.
 //!
 //! The pages stay in the page cache, where the kernel can reclaim them early. Their next use maps
 //! them again.
@@ -17,15 +17,18 @@ pub(super) fn release_code() {
     }
 }
 
-/// The read-only mappings of `file` without anonymous pages. The loader's relocations and a
-/// debugger's breakpoints are in such pages.
+/// The read-only mappings of `file` up to its code, unless they have anonymous pages, as for a
+/// debugger's breakpoints. Later mappings have the loader's relocations, which QEMU does not show
+/// as anonymous.
 fn unchanged_parts(mappings: &str, file: &str) -> Vec<Range<usize>> {
-    let (mut parts, mut candidate) = (Vec::new(), None);
+    let (mut parts, mut candidate, mut has_passed_code) = (Vec::new(), None, false);
     for line in mappings.lines() {
         match Vec::from_iter(line.split_whitespace().take(2))[..] {
             ["Anonymous:", "0"] => parts.extend(candidate.take()),
             [field, _] if field.ends_with(':') => {}
-            [range, "r--p" | "r-xp"] if line.find('/').is_some_and(|at| &line[at..] == file) => {
+            _ if has_passed_code => break,
+            [range, access @ ("r--p" | "r-xp")] if line.find('/').is_some_and(|at| &line[at..] == file) => {
+                has_passed_code = access == "r-xp";
                 let address = |text| usize::from_str_radix(text, 16).ok();
                 candidate = range.split_once('-').and_then(|(start, end)| Some(address(start)?..address(end)?));
             }
@@ -42,15 +45,20 @@ mod tests {
     #[test]
     fn only_unchanged_read_only_pages_of_the_binary_are_released() {
         let mapping = |head: &str, anonymous: u32| format!("{head}\nRss:  8 kB\nAnonymous:  {anonymous} kB\n");
-        let mappings = [
-            mapping("1000-2000 r--p 00000000 fe:00 7    /opt/my app/forebay", 0),
-            mapping("2000-5000 r-xp 00001000 fe:00 7    /opt/my app/forebay", 0),
-            mapping("5000-6000 r--p 00004000 fe:00 7    /opt/my app/forebay", 4),
-            mapping("6000-7000 rw-p 00005000 fe:00 7    /opt/my app/forebay", 0),
-            mapping("7000-8000 r-xp 00000000 00:00 0", 0),
-            mapping("8000-9000 r-xp 00000000 fe:00 9    /usr/lib/libc.so.6", 0),
-        ];
-        assert_eq!(unchanged_parts(&mappings.concat(), "/opt/my app/forebay"), [0x1000..0x2000, 0x2000..0x5000]);
+        let released = |breakpoints| {
+            let mappings = [
+                mapping("0100-0200 r-xp 00000000 fe:00 9    /usr/lib/libc.so.6", 0),
+                mapping("1000-2000 r--p 00000000 fe:00 7    /opt/my app/forebay", 0),
+                mapping("2000-5000 r-xp 00001000 fe:00 7    /opt/my app/forebay", breakpoints),
+                mapping("5000-6000 r--p 00004000 fe:00 7    /opt/my app/forebay", 0),
+                mapping("6000-7000 rw-p 00005000 fe:00 7    /opt/my app/forebay", 0),
+            ];
+            Vec::from_iter(
+                unchanged_parts(&mappings.concat(), "/opt/my app/forebay").iter().map(|it| (it.start, it.end)),
+            )
+        };
+        assert_eq!(released(0), [(0x1000, 0x2000), (0x2000, 0x5000)]);
+        assert_eq!(released(4), [(0x1000, 0x2000)]);
     }
 
     #[test]

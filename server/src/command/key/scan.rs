@@ -134,7 +134,8 @@ fn scan_own(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         (slot, position) = (next, 0);
     }
     // A slot that has left this node may be empty here, although the topology still lists it.
-    if call.node.roles.moved_after(topology.epoch()).is_some() {
+    // Without a lease, other nodes may own the slots by now.
+    if call.node.roles.moved_after(topology.epoch()).is_some() || !call.node.has_lease() {
         return Ok(Flow::Unsettled);
     }
     call.reply.array(5);

@@ -19,6 +19,7 @@
 
 mod transactions;
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use arc_swap::Guard;
@@ -59,6 +60,8 @@ struct Plan<'p, 's, 'b> {
     lanes: Option<Lanes<'p>>,
     /// With the placement `together`: the owner of the requests so far.
     owner: Option<NodeNumber>,
+    /// The result of [`Batch::sole_owner`], which visits all slots.
+    sole_owner: OnceCell<Option<&'p TopologyNode>>,
 }
 
 struct Lanes<'p> {
@@ -90,7 +93,8 @@ impl<'b> Batch<'_, 'b> {
         let is_here = |key: &Key<'_>| self.topology.is_here(key.slot());
         let is_spread = !self.topology.is_alone() && !self.topology.is_together();
         let is_for_sole_owner = matches!(wait, Wait::AsyncAction(AsyncAction::Everywhere(_)))
-            && self.sole_owner(at).is_some()
+            && self.is_about_any_key(at)
+            && self.sole_owner().is_some()
             && !session.could_overtake(&self.topology);
         let wait = if is_for_sole_owner { Wait::Ahead } else { wait };
         match wait {
@@ -109,12 +113,12 @@ impl<'b> Batch<'_, 'b> {
     }
 
     /// Stops at the first request that must wait for its turn, because later requests might
-    /// overtake it. A request must wait if it runs on this node without keys, if a check such as that
-    /// for `CLIENT PAUSE` stops it ([`gates`]), or if no single node owns its keys.
+    /// overtake it. A request must wait if it runs on this node without keys, if a check such as
+    /// that for `CLIENT PAUSE` stops it ([`gates`]), or if no single node owns its keys.
     fn send_ahead(&self, first: usize, session: &mut Session, protocol: Protocol) {
         let lanes = Lanes::new(self, first, session);
-        let mut plan =
-            Plan { batch: self, protocol, ahead: Box::default(), bundles: SmallVec::new(), owner: None, lanes };
+        let (ahead, bundles, sole_owner) = (Box::default(), SmallVec::new(), OnceCell::new());
+        let mut plan = Plan { batch: self, protocol, ahead, bundles, owner: None, sole_owner, lanes };
         plan.ahead.order.reserve(self.requests.len() - first);
         plan.ahead.read.set_protocol(protocol);
         while let Some(at) = Some(first + plan.ahead.order.len()).filter(|at| *at < self.requests.len()) {
@@ -129,17 +133,24 @@ impl<'b> Batch<'_, 'b> {
         session.ahead = (!ahead.is_empty()).then_some(ahead);
     }
 
-    /// The other node that owns all slots, if request `at` may use any key and names none. That
-    /// node's part is the whole command ([`everywhere`]). A scan is left out, because its cursor
-    /// has another form in a cluster.
-    fn sole_owner(&self, at: usize) -> Option<&TopologyNode> {
-        let Prepared { command, keys, .. } = self.requests[at];
-        let (command, owner) = (command?, self.topology.owner_of(0)?);
-        let is_script = command.spec.code.is_some() && keys.is_ok_and(|keys| self.keys_at(keys).is_empty());
-        let is_whole = is_script || command.is_for_owners() && command.spec.everywhere != Some(Merge::Scan);
+    /// True if request `at` may use any key and names none, so that the owner of all slots can run
+    /// it alone. A scan is left out, because its cursor has another form in a cluster.
+    fn is_about_any_key(&self, at: usize) -> bool {
+        let Prepared { command: Some(command), keys, .. } = self.requests[at] else { return false };
+        if command.spec.code.is_none() {
+            return command.is_for_owners() && command.spec.everywhere != Some(Merge::Scan);
+        }
+        // With `spread`, a member runs such a script itself.
+        (self.topology.is_together() || self.engine.node.is_frontend())
+            && keys.is_ok_and(|keys| self.keys_at(keys).is_empty())
+    }
+
+    /// The other node that owns all slots.
+    fn sole_owner(&self) -> Option<&TopologyNode> {
+        let owner = self.topology.owner_of(0)?;
         // Until a restarted node has joined, the topology may name its former run as the owner.
         let is_other = owner.id != self.engine.node.identity.node_id && everywhere::may_own(owner);
-        (is_whole && is_other && self.topology.are_all_owners(|it| it.number == owner.number)).then_some(owner)
+        (is_other && self.topology.are_all_owners(|it| it.number == owner.number)).then_some(owner)
     }
 
     /// True if no rule or gate stops request `at`.
@@ -194,7 +205,8 @@ impl<'p> Plan<'p, '_, '_> {
     /// its own round trip.
     fn place_without_keys(&mut self, at: usize, session: &Session) -> Option<RequestState> {
         let batch = self.batch;
-        let (command, target) = (batch.command(at)?, Target::owner(batch.sole_owner(at)?));
+        let command = batch.command(at).filter(|_| batch.is_about_any_key(at))?;
+        let target = Target::owner((*self.sole_owner.get_or_init(|| batch.sole_owner()))?);
         let has_others = self.bundles.iter().any(|(known, _)| !known.is_same(&target));
         if has_others || session.caller.is_relayed || !batch.may_run(at, session) {
             return None;

@@ -158,6 +158,13 @@ impl Engine {
         {
             self.node.snapshots.check_log(&[])?;
         }
+        if session.entry_port == EntryPort::Peer && command.is_for_owners() {
+            // Without a lease, other nodes may own the slots of this part by now.
+            if !self.node.has_lease() {
+                return Ok(Flow::Unsettled);
+            }
+            session.by_lease = true;
+        }
         if command.spec.everywhere.is_some() {
             // A command about all keys can take seconds. The round's changes so far must not wait.
             inline::flush();

@@ -1,4 +1,4 @@
-//! Requests of a pipeline for keys that other nodes own. They are sent to these owners before their
+//! Requests of a pipeline that other nodes must run. They are sent to these owners before their
 //! turn, so that all of them are under way at the same time.
 //!
 //! Replicas of this node answer their reads at that moment, too. The replies are written in the

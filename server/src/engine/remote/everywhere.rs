@@ -2,8 +2,8 @@
 //!
 //! **Invariant.** *The parts of a command such as KEYS or FLUSHALL cover each slot exactly once.* The
 //! sender chooses a topology in which each slot has one owner. A node's part counts only if the node
-//! had applied that topology before the part began, and has got or lost no slot by a later one until
-//! the part has ended. Otherwise the sender starts over.
+//! had applied that topology before the part began, has its lease, and has got or lost no slot by a
+//! later topology until the part has ended. Otherwise the sender starts over.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ use crate::command::session::Session;
 use crate::engine::Engine;
 
 impl Engine {
-    /// Runs a request on every member, this node included. RANDOMKEY asks one member after the
-    /// other, until one has a key.
+    /// Runs a request on every member that has a part in it, this node included. RANDOMKEY asks one
+    /// owner after the other, until one has a key.
     ///
     /// # Errors
     /// When a member cannot be reached for too long, or answers with an error. The other members
@@ -55,8 +55,8 @@ impl Engine {
         done.map_err(|error| unsure::after_a_part(error, unsure::SOME_NODES))
     }
 
-    /// Asks all members. Starts over if a member could not be reached. Also starts over if a slot
-    /// has moved meanwhile, so a write may run twice on a node.
+    /// Asks the members at the same time. Starts over if one could not be reached. Also starts over
+    /// if a slot has moved meanwhile, so a write may run twice on a node.
     async fn run_on_all(
         &self,
         session: &mut Session,

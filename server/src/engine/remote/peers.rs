@@ -390,7 +390,10 @@ impl Bundle {
         if !command.is_some_and(Command::covers_all_slots) || !matches!(step, Step::Done) {
             return step;
         }
-        let Some(epoch) = engine.node().roles.moved_after(self.epoch) else { return step };
+        // A node that has restarted does not know when it has lost its slots.
+        let topology = engine.node().topology.load();
+        let lost_all = || Some(topology.epoch()).filter(|epoch| *epoch > self.epoch && topology.count_here() == 0);
+        let Some(epoch) = engine.node().roles.moved_after(self.epoch).or_else(lost_all) else { return step };
         self.buffers.reply.clear();
         Step::Misplaced { epoch }
     }
