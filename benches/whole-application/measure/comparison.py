@@ -44,7 +44,9 @@ class Comparison:
             for route in self.routes:
                 self.has_succeeded(route, request, route.send(number, request))
 
-    def play(self, requests: list[Request], rate: float = 0, samplers: Sequence[Callable[[], None]] = ()) -> dict[Route, Tally]:
+    def play(
+        self, requests: list[Request], rate: float = 0, samplers: Sequence[Callable[[], None]] = ()
+    ) -> dict[Route, Tally]:
         """With `rate`, each route gets that many requests a second. The samplers run after each 25 requests."""
         tallies = {route: Tally() for route in self.routes}
         numbered, began = list(enumerate(requests)), time.monotonic()
