@@ -19,9 +19,9 @@ const PAGE_SHIFT: &str = "14";
 /// mimalloc could manage less memory.
 const CHUNK_SHIFT: &str = "9";
 
-/// Each multiple of 8 bytes is a block size up to 128 bytes instead of 64, which saves a small key or
-/// a compressed row 4 bytes on average. mimalloc has no setting for this, so these texts of its
-/// sources are replaced. The table of sizes gives up its last four, which no page of 1 MiB can hold.
+/// Each multiple of 8 bytes is a block size up to 128 bytes instead of 64, which saves a small key
+/// or a compressed row 4 bytes on average. mimalloc has no setting for this, so these texts of its
+/// sources are replaced. Its table loses the last four sizes, which no page of 1 MiB can hold.
 const FINER_SIZES: [(&str, &str, &str); 4] = [
     ("page-queue.c", "#else\n  if mi_likely(wsize <= 8) {", "#else\n  if mi_likely(wsize <= 16) {"),
     ("page-queue.c", "& 0x03)) - 3;", "& 0x03)) + 1;"),

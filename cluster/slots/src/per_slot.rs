@@ -47,7 +47,7 @@ impl<T: PartialEq> PerSlot<T> {
         Self::from_values((0..SLOT_COUNT).map(of))
     }
 
-    /// As a change by [`Self::get_mut`]. If all slots are set in order, equal blocks are shared.
+    /// Replaces a slot's value. If all slots are set in order, equal blocks are shared.
     pub(crate) fn set(&mut self, slot: u16, value: T)
     where
         T: Clone,

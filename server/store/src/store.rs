@@ -17,8 +17,8 @@ use crate::snapshot::Backlog;
 use crate::totals::Totals;
 use crate::watch::{KeyWatcher, Watch};
 
-/// From this many slots of a shard on, a flush removes the whole database if it leaves nothing. That
-/// allocates nothing for each slot, but the next write must create the database again.
+/// From this many slots of a shard on, a flush removes the whole database if it leaves nothing.
+/// That allocates nothing for each slot, but the next write must create the database again.
 const SLOTS_OF_A_WHOLE_FLUSH: usize = 32;
 
 /// The configuration of a store.
