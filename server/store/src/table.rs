@@ -16,6 +16,7 @@ use std::num::NonZero;
 use bucket::Bucket;
 use buckets::{Buckets, address};
 
+use crate::collection::Keeping;
 use crate::compaction::Visit;
 use crate::prefetch::fetch_line;
 use crate::random::Random;
@@ -64,7 +65,7 @@ pub(crate) struct RecordPlace {
     index: u32,
 }
 
-impl<R> Table<R> {
+impl<R: Send + 'static> Table<R> {
     pub(crate) const fn new() -> Self {
         Table { buckets: Buckets::new(), len: 0, overflow: 0 }
     }
@@ -224,12 +225,19 @@ impl<R> Table<R> {
         Table { buckets: self.buckets.map(&copy), len: self.len, overflow: self.overflow }
     }
 
-    /// Empties the table without dropping its records.
+    /// A table that takes over the records, while `self` can still be read.
+    ///
+    /// # Safety
+    /// As for [`crate::collection::LargeCollection::branch`]: `self` ends with [`Self::forget_records`].
+    /// The caller drops the new table and its records through `keeping`.
+    pub(crate) unsafe fn branch(&self, keeping: &Keeping) -> Table<R> {
+        // SAFETY: the caller's promise.
+        Table { buckets: unsafe { self.buckets.branch(keeping) }, len: self.len, overflow: self.overflow }
+    }
+
+    /// Empties a table that has a [branch](Self::branch).
     pub(crate) fn forget_records(&mut self) {
-        for bucket in 0..self.buckets.len() {
-            self.buckets.get_mut(bucket).forget_records();
-        }
-        *self = Table::new();
+        std::mem::replace(self, Table::new()).buckets.forget();
     }
 
     /// Removes all records and returns them.

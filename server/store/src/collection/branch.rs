@@ -2,7 +2,8 @@
 //!
 //! A *branch* is a second index over the elements of a shared collection, the *original*. It takes
 //! a fraction of a whole copy's time and memory. The key continues with the branch, and the reader
-//! with the original.
+//! with the original. The segments of a large hash table count as elements, so a branch copies
+//! only those that it changes.
 //!
 //! **Invariant.** *No element of an original is changed or freed while the original exists.*
 //!
@@ -117,12 +118,12 @@ impl Drop for SharedCollection {
 }
 
 impl BranchJob {
-    /// At least the bytes that it allocates.
+    /// At least the bytes that the branch allocates for its index.
     pub fn bytes(&self) -> usize {
         self.0.collection.branch_bytes()
     }
 
-    /// Builds the branch, in time proportional to [`Self::bytes`].
+    /// Builds the branch.
     pub fn run(self) {
         self.0.build_branch();
     }

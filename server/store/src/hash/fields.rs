@@ -96,7 +96,8 @@ impl FieldTable {
     /// # Safety
     /// As for [`crate::collection::LargeCollection::branch`].
     pub(crate) unsafe fn branch(&self, keeping: &Keeping) -> FieldTable {
-        let table = self.table.map(|record| FieldRecord { start: record.start });
+        // SAFETY: the caller's promise.
+        let table = unsafe { self.table.branch(keeping) };
         FieldTable { table, bytes: self.bytes, seed: self.seed, keeping: keeping.clone() }
     }
 

@@ -132,7 +132,8 @@ impl RankedMembers {
     /// # Safety
     /// As for [`crate::collection::LargeCollection::branch`].
     pub(crate) unsafe fn branch(&self, keeping: &Keeping) -> RankedMembers {
-        let (table, ranking) = (self.table.map(|record| Record(record.0)), self.ranking.clone());
+        // SAFETY: the caller's promise.
+        let (table, ranking) = (unsafe { self.table.branch(keeping) }, self.ranking.clone());
         RankedMembers { table, ranking, bytes: self.bytes, seed: self.seed, keeping: keeping.clone() }
     }
 

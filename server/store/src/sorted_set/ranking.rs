@@ -2,13 +2,15 @@
 //! how many records are below it.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The most records of a leaf.
 const LEAF: usize = 64;
 /// The most children of an inner node.
 const FANOUT: usize = 32;
 
-/// The sequence. The caller decides the order: it inserts each record at a position.
+/// The sequence. The caller decides the order: it inserts each record at a position. A clone shares
+/// the inner nodes, and a change copies only those on its path.
 #[derive(Clone)]
 pub(super) struct Ranking<R> {
     root: Node<R>,
@@ -17,7 +19,7 @@ pub(super) struct Ranking<R> {
 #[derive(Clone)]
 enum Node<R> {
     Leaf(Vec<R>),
-    Inner(Vec<Child<R>>),
+    Inner(Arc<Vec<Child<R>>>),
 }
 
 /// A child of an inner node. It has at least one record.
@@ -43,22 +45,17 @@ impl<R: Copy> Ranking<R> {
         let is_last = at == self.len();
         if let Some(right) = self.root.insert(at, record, is_last) {
             let left = std::mem::replace(&mut self.root, Node::Leaf(Vec::new()));
-            self.root = Node::Inner(vec![Child::of(left), Child::of(right)]);
+            self.root = Node::Inner(Arc::new(vec![Child::of(left), Child::of(right)]));
         }
     }
 
     /// Removes the record at position `at`, which must exist.
     pub(super) fn remove(&mut self, at: usize) -> R {
         let removed = self.root.remove(at);
-        while let Node::Inner(children) = &mut self.root {
-            match children.pop() {
-                None => self.root = Node::Leaf(Vec::new()),
-                Some(only) if children.is_empty() => self.root = only.node,
-                Some(last) => {
-                    children.push(last);
-                    break;
-                }
-            }
+        while let Node::Inner(children) = &mut self.root
+            && children.len() < 2
+        {
+            self.root = Arc::make_mut(children).pop().map_or(Node::Leaf(Vec::new()), |only| only.node);
         }
         removed
     }
@@ -160,6 +157,7 @@ impl<R: Copy> Node<R> {
                 Some(Node::Leaf(right))
             }
             Node::Inner(children) => {
+                let children = Arc::make_mut(children);
                 let child = place(children, &mut at, |at, len| at <= len);
                 let split = children[child].node.insert(at, record, is_last);
                 match split {
@@ -175,7 +173,7 @@ impl<R: Copy> Node<R> {
                     }
                 }
                 let cut = if is_last { FANOUT } else { FANOUT / 2 };
-                (children.len() > FANOUT).then(|| Node::Inner(children.split_off(cut)))
+                (children.len() > FANOUT).then(|| Node::Inner(Arc::new(children.split_off(cut))))
             }
         }
     }
@@ -184,6 +182,7 @@ impl<R: Copy> Node<R> {
         match self {
             Node::Leaf(records) => records.remove(at),
             Node::Inner(children) => {
+                let children = Arc::make_mut(children);
                 let number = place(children, &mut at, |at, len| at < len);
                 let child = &mut children[number];
                 let removed = child.node.remove(at);
@@ -214,7 +213,7 @@ fn merge<R: Copy>(children: &mut Vec<Child<R>>, number: usize) {
         child.len += right.len;
         match (&mut child.node, right.node) {
             (Node::Leaf(records), Node::Leaf(more)) => records.extend(more),
-            (Node::Inner(below), Node::Inner(more)) => below.extend(more),
+            (Node::Inner(below), Node::Inner(more)) => Arc::make_mut(below).extend(Arc::unwrap_or_clone(more)),
             _ => unreachable!("all leaves have the same depth"),
         }
         return;
@@ -314,6 +313,7 @@ mod tests {
                 ranking.insert(model.len(), number);
                 model.push(number);
             }
+            let clone = ranking.clone();
             // Of each four edits, `removals` remove a record. So some rankings shrink to nothing.
             let removals = initial as u8 % 4 + 1;
             for (number, (place, edit)) in edits.into_iter().enumerate() {
@@ -328,6 +328,7 @@ mod tests {
             }
             check(&ranking.root, true);
             prop_assert_eq!(ranking.len(), model.len());
+            prop_assert!(clone.range(0..clone.len()).copied().eq(0..initial));
             let ends = [from, to].map(|end| end.index(model.len() + 1));
             let range = ends[0].min(ends[1])..ends[0].max(ends[1]);
             prop_assert!(ranking.range(range.clone()).eq(&model[range.clone()]));

@@ -4,6 +4,7 @@ use std::num::NonZero;
 
 use super::bucket::Bucket;
 use crate::allocation::allocated_size;
+use crate::collection::Keeping;
 use crate::compaction::Visit;
 
 /// Maximum number of buckets in a segment, a contiguous part of the array. They take 8 KiB.
@@ -21,11 +22,17 @@ pub(super) struct Segments<R> {
     list: Vec<Segment<R>>,
     /// The number of buckets in all segments.
     len: usize,
+    /// In a branch, true for each segment that the original may still read.
+    is_shared: Vec<bool>,
+    keeping: Keeping,
 }
 
 type Segment<R> = Vec<Bucket<R>>;
 
-impl<R> Buckets<R> {
+/// A segment whose records belong to its copy.
+struct CopiedSegment<R>(Segment<R>);
+
+impl<R: Send + 'static> Buckets<R> {
     pub(super) const fn new() -> Self {
         Buckets::Small(Vec::new())
     }
@@ -86,17 +93,36 @@ impl<R> Buckets<R> {
 
     /// As [`Bucket::map`], for all buckets.
     pub(super) fn map(&self, copy: &impl Fn(&R) -> R) -> Self {
-        let map = |segment: &Segment<R>| {
-            let mut copied = Vec::with_capacity(segment.capacity());
-            copied.extend(segment.iter().map(|bucket| bucket.map(copy)));
-            copied
-        };
         match self {
-            Buckets::Small(segment) => Buckets::Small(map(segment)),
-            Buckets::Segmented(segments) => Buckets::Segmented(Box::new(Segments {
-                list: segments.list.iter().map(map).collect(),
-                len: segments.len,
-            })),
+            Buckets::Small(segment) => Buckets::Small(map(segment, copy)),
+            Buckets::Segmented(segments) => {
+                let list = segments.list.iter().map(|segment| map(segment, copy)).collect();
+                Buckets::Segmented(Box::new(Segments::new(list, segments.len)))
+            }
+        }
+    }
+
+    /// An array that takes over the records. It copies each segment of a large array only before
+    /// that segment's first change.
+    ///
+    /// # Safety
+    /// As for [`super::Table::branch`].
+    pub(super) unsafe fn branch(&self, keeping: &Keeping) -> Self {
+        let Buckets::Segmented(segments) = self else {
+            // SAFETY: `self` forgets the records.
+            return self.map(&|record| unsafe { std::ptr::read(record) });
+        };
+        // SAFETY: `self` forgets the segments, and `Segments::own` leaves them alone while it exists.
+        let list = Vec::from_iter(segments.list.iter().map(|segment| unsafe { std::ptr::read(segment) }));
+        let is_shared = vec![true; list.len()];
+        Buckets::Segmented(Box::new(Segments { list, len: segments.len, is_shared, keeping: keeping.clone() }))
+    }
+
+    /// Drops the array, except for the memory that its [branch](Self::branch) has taken over.
+    pub(super) fn forget(self) {
+        match self {
+            Buckets::Small(segment) => drop(CopiedSegment(segment)),
+            Buckets::Segmented(segments) => segments.list.into_iter().for_each(std::mem::forget),
         }
     }
 
@@ -115,8 +141,8 @@ impl<R> Buckets<R> {
             Buckets::Small(segment) => pop_from(segment),
             Buckets::Segmented(segments) => {
                 let last = segments.pop();
-                if let [only] = &mut segments.list[..] {
-                    *self = Buckets::Small(std::mem::take(only));
+                if segments.list.len() == 1 {
+                    *self = Buckets::Small(std::mem::take(segments.own(0)));
                 }
                 last
             }
@@ -131,7 +157,7 @@ impl<R> Buckets<R> {
         }
         let segment = match self {
             Buckets::Small(segment) => segment,
-            Buckets::Segmented(segments) => &mut segments.list[bucket / SEGMENT],
+            Buckets::Segmented(segments) => segments.own(bucket / SEGMENT),
         };
         if visit.must_move(segment.as_ptr().cast(), segment_size(segment)) {
             let mut moved = Vec::with_capacity(segment.capacity());
@@ -152,10 +178,14 @@ impl<R> Buckets<R> {
     }
 }
 
-impl<R> Segments<R> {
+impl<R: Send + 'static> Segments<R> {
+    fn new(list: Vec<Segment<R>>, len: usize) -> Self {
+        Segments { list, len, is_shared: Vec::new(), keeping: Keeping::default() }
+    }
+
     /// A list of `first`, which must be full, and a new segment with an empty bucket.
     fn of(first: Segment<R>) -> Self {
-        let mut segments = Segments { len: first.len(), list: vec![first] };
+        let mut segments = Segments::new(vec![first], SEGMENT);
         segments.push();
         segments
     }
@@ -165,20 +195,41 @@ impl<R> Segments<R> {
     }
 
     fn get_mut(&mut self, index: usize) -> &mut Bucket<R> {
-        &mut self.list[index / SEGMENT][index % SEGMENT]
+        &mut self.own(index / SEGMENT)[index % SEGMENT]
+    }
+
+    /// A segment, to change it.
+    #[inline]
+    fn own(&mut self, number: usize) -> &mut Segment<R> {
+        if self.is_shared.get(number) == Some(&true) {
+            self.end_sharing(number);
+        }
+        &mut self.list[number]
+    }
+
+    #[cold]
+    fn end_sharing(&mut self, number: usize) {
+        if !self.keeping.is_on() {
+            (self.is_shared, self.keeping) = Default::default();
+            return;
+        }
+        // SAFETY: `CopiedSegment` forgets the records.
+        let copy = map(&self.list[number], &|record| unsafe { std::ptr::read(record) });
+        self.keeping.release(CopiedSegment(std::mem::replace(&mut self.list[number], copy)));
+        self.is_shared[number] = false;
     }
 
     fn push(&mut self) {
         if self.len.is_multiple_of(SEGMENT) {
             self.list.push(Vec::new());
         }
-        push_to(&mut self.list[self.len / SEGMENT]);
+        push_to(self.own(self.len / SEGMENT));
         self.len += 1;
     }
 
     fn pop(&mut self) -> Option<Bucket<R>> {
         self.len -= 1;
-        let last = pop_from(&mut self.list[self.len / SEGMENT]);
+        let last = pop_from(self.own(self.len / SEGMENT));
         if self.len.is_multiple_of(SEGMENT) {
             self.list.pop();
             if self.list.len() < self.list.capacity() / 4 {
@@ -189,6 +240,12 @@ impl<R> Segments<R> {
     }
 }
 
+impl<R> Drop for CopiedSegment<R> {
+    fn drop(&mut self) {
+        self.0.iter_mut().for_each(Bucket::forget_records);
+    }
+}
+
 /// The number of the bucket that a hash addresses: the low bits of the hash. If there is no bucket
 /// with this number yet, the highest of these bits is left out.
 #[inline]
@@ -196,6 +253,12 @@ pub(super) fn address(hash: u64, buckets: NonZero<usize>) -> usize {
     let mask = (2 << buckets.ilog2()) - 1;
     let number = hash as usize & mask;
     if number < buckets.get() { number } else { number & (mask >> 1) }
+}
+
+fn map<R>(segment: &Segment<R>, copy: &impl Fn(&R) -> R) -> Segment<R> {
+    let mut copied = Vec::with_capacity(segment.capacity());
+    copied.extend(segment.iter().map(|bucket| bucket.map(copy)));
+    copied
 }
 
 fn segment_size<R>(segment: &Segment<R>) -> usize {

@@ -4,8 +4,8 @@ use crate::{BlockLimits, Key, Keyspace, LentEntry, Store, StoreConfig, StreamId,
 
 const NOW: UnixMillis = 1_000;
 
-/// Enough for several buckets, chunks and blocks.
-const ELEMENTS: u64 = 600;
+/// Enough for several chunks and blocks, and for a table that has two segments until some are removed.
+const ELEMENTS: u64 = 900;
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
@@ -117,7 +117,8 @@ fn state_of(store: &Store) -> (Vec<u8>, Option<usize>) {
 
 #[test]
 fn a_keeper_gets_only_elements_of_the_original() {
-    for kind in [Kind::Hash, Kind::SortedSet, Kind::List] {
+    // A table also gives up the segment of the element.
+    for (kind, kept) in [(Kind::Hash, 2), (Kind::SortedSet, 2), (Kind::List, 1)] {
         let store = Store::new(StoreConfig { shards: 1, databases: 1, seed: 1 });
         change(&store, kind, &Action::Write(0, ELEMENTS), 0);
         let _reader = with_key(&store, |keyspace, key| keyspace.lend_entry(key));
@@ -125,7 +126,23 @@ fn a_keeper_gets_only_elements_of_the_original() {
             write(&store, kind, 7, round);
         }
         let keeper = with_key(&store, |it, key| it.shard(key).find(key)?.large_collection()?.keeping.keeper());
-        assert_eq!(keeper.expect("the reader has the original").kept.lock().len(), 1, "{kind:?}");
+        assert_eq!(keeper.expect("the reader has the original").kept.lock().len(), kept, "{kind:?}");
+    }
+}
+
+#[test]
+fn a_reader_keeps_its_segments_while_a_table_shrinks_and_grows() {
+    for kind in [Kind::Hash, Kind::Set, Kind::SortedSet] {
+        let store = Store::new(StoreConfig { shards: 1, databases: 1, seed: 1 });
+        let mut readers = Vec::new();
+        for action in [Action::Write(0, 2 * ELEMENTS), Action::Remove(1, 2 * ELEMENTS), Action::Write(0, ELEMENTS)] {
+            change(&store, kind, &action, readers.len());
+            readers.extend(with_key(&store, |it, key| it.lend_entry(key)).map(|it| (encoded(&it), it)));
+        }
+        drop(store);
+        while let Some((before, lent)) = readers.pop() {
+            assert!(before == encoded(&lent), "{kind:?}");
+        }
     }
 }
 
