@@ -45,6 +45,9 @@ pub(crate) const INDEX_BYTES: usize = 14;
 /// records on average, so hardly any chain is longer.
 const LONG_CHAIN: usize = 24;
 
+/// An iteration prefetches the records of the bucket that is this far ahead, about 13 records.
+const BUCKETS_AHEAD: usize = 2;
+
 /// A set of records that are found by hash. `R` has 8 bytes: a pointer, an index or a number. The
 /// caller defines equality and hashes, and must give a record the same hash each time.
 pub(crate) struct Table<R> {
@@ -218,6 +221,20 @@ impl<R: Send + 'static> Table<R> {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &R> {
         (0..self.buckets.len()).flat_map(|bucket| chain(self.buckets.get(bucket)).flat_map(Bucket::records))
+    }
+
+    /// As [`Self::iter`]. Calls `prefetch` for most records a little before their turn.
+    pub(crate) fn iter_prefetching(&self, prefetch: impl Fn(&R)) -> impl Iterator<Item = &R> {
+        let later = |bucket| (bucket < self.buckets.len()).then(|| self.buckets.get(bucket));
+        (0..self.buckets.len()).flat_map(move |bucket| {
+            if let Some(overflow) = later(bucket + 2 * BUCKETS_AHEAD).and_then(Bucket::link) {
+                fetch_line(overflow);
+            }
+            for linked in std::iter::successors(later(bucket + BUCKETS_AHEAD), |bucket| bucket.link()) {
+                linked.records().for_each(&prefetch);
+            }
+            chain(self.buckets.get(bucket)).flat_map(Bucket::records)
+        })
     }
 
     /// A table with the result of `copy` in the place of each record. It must have the same hash.

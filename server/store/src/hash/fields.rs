@@ -8,6 +8,7 @@ use crate::allocation::allocated_size;
 use crate::collection::Keeping;
 use crate::compaction::Visit;
 use crate::key::HashSeed;
+use crate::prefetch::fetch_line;
 use crate::same_bytes::same_bytes;
 use crate::table::{INDEX_BYTES, Table};
 use crate::varint::{decode_varint, encode_varint};
@@ -67,7 +68,7 @@ impl FieldTable {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.table.iter().map(FieldRecord::pair)
+        self.table.iter_prefetching(|record| fetch_line(record.start.as_ptr())).map(FieldRecord::pair)
     }
 
     pub(crate) fn random(&self, draw: u64) -> Option<(&[u8], &[u8])> {
