@@ -18,7 +18,7 @@ use crate::base::events::Classes;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::call::{Call, Flow};
 use counter::{CACHE, Counter, CounterRef, HEADER};
-use estimate::{Observation, REGISTERS, Registers};
+use estimate::{CHUNK, Observation, REGISTERS, Registers};
 
 const GROW: Flags = Flags::WRITE.union(Flags::DENYOOM);
 const CHANGED: KeyUse = KeyUse::RW.union(KeyUse::ACCESS);
@@ -134,7 +134,11 @@ fn add_in_place(string: &mut StringMut<'_>, elements: Args<'_>) -> bool {
 fn pfcount(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let count = match call.keys {
         [key] => count_one(call, keyspace, key)?,
-        keys => estimate::distinct(&union(keyspace, keys)?.0),
+        keys => {
+            let mut highest = [0; REGISTERS];
+            raise_to_keys(&mut highest, keyspace, keys)?;
+            estimate::distinct(&highest)
+        }
     };
     call.reply.integer(count);
     Ok(())
@@ -168,34 +172,31 @@ fn may_cache(call: &Call<'_>, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> boo
         && keyspace.peek(key).is_some_and(|entry| entry.fill().is_none())
 }
 
-/// The highest value of each register among the keys, and whether one of them is dense.
-fn union(keyspace: &mut Keyspace<'_>, keys: &[Key<'_>]) -> Result<(Registers, bool), CommandError> {
-    let (mut highest, mut has_dense, mut scratch) = ([0; REGISTERS], false, Vec::new());
+/// Raises each register to its highest value among the keys. Returns true if one of them is dense.
+fn raise_to_keys(highest: &mut Registers, keyspace: &mut Keyspace<'_>, keys: &[Key<'_>]) -> Result<bool, CommandError> {
+    let (mut has_dense, mut scratch) = (false, Vec::new());
     for key in keys {
         if let Some(value) = keyspace.read_string(key)? {
             let counter = CounterRef::of(value.as_bytes(&mut scratch))?;
             has_dense |= counter.is_dense();
-            raise_all(&mut highest, &counter.registers()?);
+            counter.raise_all(highest)?;
         }
     }
-    Ok((highest, has_dense))
-}
-
-fn raise_all(highest: &mut Registers, ranks: &Registers) {
-    for (highest, rank) in highest.iter_mut().zip(ranks) {
-        *highest = (*highest).max(*rank);
-    }
+    Ok(has_dense)
 }
 
 fn pfmerge(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let (mut highest, has_dense) = union(keyspace, call.keys)?;
+    let mut highest = [0; REGISTERS];
+    let has_dense = raise_to_keys(&mut highest, keyspace, call.keys)?;
     let (destination, limit) = (&call.keys[0], sparse_limit(call));
     let mut counter = copy_of(keyspace, destination)?.unwrap_or_default();
     if has_dense {
-        raise_all(&mut highest, &counter.view().registers()?);
+        counter.view().raise_all(&mut highest)?;
         counter.set_dense(&highest);
     } else {
-        for (register, &rank) in highest.iter().enumerate().filter(|(_, rank)| **rank > 0) {
+        let chunks =
+            (0..).step_by(CHUNK).zip(highest.as_chunks::<CHUNK>().0).filter(|(_, ranks)| **ranks != [0; CHUNK]);
+        for (register, &rank) in chunks.flat_map(|(first, ranks)| (first..).zip(ranks)).filter(|(_, rank)| **rank > 0) {
             counter.raise(Observation { register, rank }, limit)?;
         }
     }

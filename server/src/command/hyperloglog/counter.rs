@@ -9,7 +9,7 @@
 //!
 //! A client can store any bytes by SET, so every function checks the part that it reads.
 
-use super::estimate::{Observation, Registers};
+use super::estimate::{Observation, REGISTERS, Registers};
 use super::sparse::{Corrupt, Raised};
 use super::{dense, sparse};
 use crate::base::error::CommandError;
@@ -50,8 +50,18 @@ impl<'b> CounterRef<'b> {
     }
 
     pub(super) fn registers(self) -> Result<Registers, Corrupt> {
-        let body = &self.0[HEADER..];
-        if self.is_dense() { Ok(dense::unpack(body)) } else { sparse::unpack(body) }
+        let mut registers = [0; REGISTERS];
+        self.raise_all(&mut registers)?;
+        Ok(registers)
+    }
+
+    /// Raises each of the registers to its rank in this counter.
+    pub(super) fn raise_all(self, registers: &mut Registers) -> Result<(), Corrupt> {
+        if !self.is_dense() {
+            return sparse::raise_all(&self.0[HEADER..], registers);
+        }
+        dense::raise_all(&self.0[HEADER..], registers);
+        Ok(())
     }
 
     /// The reply to `PFDEBUG DECODE`.
@@ -139,7 +149,6 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
 
-    use super::super::estimate::REGISTERS;
     use super::*;
 
     proptest! {

@@ -22,14 +22,16 @@ pub(super) fn set(body: &mut [u8], register: usize, rank: u8) {
     body[at..at + GROUP_BYTES].copy_from_slice(&changed.to_le_bytes()[..GROUP_BYTES]);
 }
 
-pub(super) fn unpack(body: &[u8]) -> Registers {
-    let mut registers = [0; REGISTERS];
-    for (ranks, bytes) in
-        registers.as_chunks_mut::<GROUP_REGISTERS>().0.iter_mut().zip(body.as_chunks::<GROUP_BYTES>().0)
-    {
-        *ranks = std::array::from_fn(|at| ((group(bytes) >> (at * BITS)) & MASK) as u8);
+/// Raises each of the registers to its rank in `body`.
+pub(super) fn raise_all(body: &[u8], registers: &mut Registers) {
+    // Eight ranks fill six bytes, and are spread over the bytes of one word.
+    for (highest, bytes) in registers.as_chunks_mut::<8>().0.iter_mut().zip(body.as_chunks::<6>().0) {
+        let word = u64::from(group(bytes)) | u64::from(group(&bytes[GROUP_BYTES..])) << 32;
+        let word = (word & 0x0000_0fff_0000_0fff) | ((word & 0x00ff_f000_00ff_f000) << 4);
+        let word = (word & 0x003f_003f_003f_003f) | ((word & 0x0fc0_0fc0_0fc0_0fc0) << 2);
+        let ranks = word.to_le_bytes();
+        *highest = std::array::from_fn(|at| highest[at].max(ranks[at]));
     }
-    registers
 }
 
 pub(super) fn pack(registers: &Registers) -> Vec<u8> {

@@ -14,6 +14,9 @@ pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
 /// The rank of each register, below 64.
 pub(super) type Registers = [u8; REGISTERS];
 
+/// Most registers of a small counter are empty, so they are compared this many at a time.
+pub(super) const CHUNK: usize = 32;
+
 /// The seed of Redis' hash for elements.
 const SEED: u64 = 0xadc8_3b19;
 
@@ -37,9 +40,13 @@ impl Observation {
 pub(super) fn distinct(registers: &Registers) -> i64 {
     // Neighbours often have the same rank, and would wait for each other in one histogram.
     let mut histograms = [[0_u32; 64]; 4];
-    for ranks in registers.as_chunks::<4>().0 {
-        for (histogram, rank) in histograms.iter_mut().zip(ranks) {
-            histogram[usize::from(*rank % 64)] += 1;
+    for ranks in registers.as_chunks::<CHUNK>().0 {
+        if *ranks == [0; CHUNK] {
+            histograms[0][0] += CHUNK as u32;
+            continue;
+        }
+        for (at, rank) in ranks.iter().enumerate() {
+            histograms[at % 4][usize::from(*rank % 64)] += 1;
         }
     }
     let with_rank: [u32; 64] = std::array::from_fn(|rank| histograms.iter().map(|histogram| histogram[rank]).sum());

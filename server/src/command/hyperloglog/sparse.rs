@@ -66,14 +66,18 @@ impl Run {
     }
 }
 
-pub(super) fn unpack(mut body: &[u8]) -> Result<Registers, Corrupt> {
-    let (mut registers, mut filled) = ([0; REGISTERS], 0);
+/// Raises each of the registers to its rank in `body`.
+pub(super) fn raise_all(mut body: &[u8], registers: &mut Registers) -> Result<(), Corrupt> {
+    let mut rest = &mut registers[..];
     while !body.is_empty() {
         let (run, size) = Run::read(body)?;
-        registers.get_mut(filled..filled + run.len).ok_or(Corrupt)?.fill(run.rank);
-        (body, filled) = (&body[size..], filled + run.len);
+        let of_run = rest.split_off_mut(..run.len).ok_or(Corrupt)?;
+        if run.rank > 0 {
+            of_run.iter_mut().for_each(|highest| *highest = run.rank.max(*highest));
+        }
+        body = &body[size..];
     }
-    if filled == REGISTERS { Ok(registers) } else { Err(Corrupt) }
+    if rest.is_empty() { Ok(()) } else { Err(Corrupt) }
 }
 
 /// The runs in the notation of `PFDEBUG DECODE`.
