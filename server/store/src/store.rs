@@ -154,6 +154,17 @@ impl Store {
         self.locked_shards().map(|shard| shard.counts(db).keys).sum()
     }
 
+    /// As [`Self::len`], for each database that clients can select. It locks each shard only once.
+    pub fn lens(&self) -> Vec<usize> {
+        let mut lens = vec![0; usize::from(self.databases())];
+        for shard in self.locked_shards() {
+            for (db, len) in (0..).zip(&mut lens) {
+                *len += shard.counts(db).keys;
+            }
+        }
+        lens
+    }
+
     /// True if the database has no keys.
     pub fn is_empty(&self, db: u16) -> bool {
         self.len(db) == 0

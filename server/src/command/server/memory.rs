@@ -132,7 +132,7 @@ impl Figures {
             backlog: replication.map_or(0, |it| it.backlog.bytes() as u64),
             replicas: replication.map_or(0, |it| it.queued_bytes() as u64),
             log: node.snapshots.active_log().map_or(0, |log| log.status().queued as u64),
-            keys: (0..node.identity.databases).map(|db| node.store.len(db) as u64).sum(),
+            keys: node.store.lens().iter().sum::<usize>() as u64,
         }
     }
 

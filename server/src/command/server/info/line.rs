@@ -4,7 +4,7 @@
 //! and the database's error messages. So characters with a meaning for a parser are replaced by
 //! similar ones. A colon in a value stays, because Redis has it in IPv6 addresses, too.
 
-use std::fmt::Display;
+use std::fmt::{Display, Write};
 
 /// Appends `name:value`.
 pub(super) fn field(text: &mut String, name: &str, value: &dyn Display) {
@@ -31,12 +31,21 @@ pub(super) fn record(text: &mut String, name: &str, values: &[(&str, &dyn Displa
 
 /// Names can contain the name of a group, of a subcommand, or the first word of an error.
 fn push_name(text: &mut String, name: &str) {
+    if name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+        return text.push_str(name);
+    }
     let is_plain = |character: char| character.is_alphanumeric() || "_-.|".contains(character);
     text.extend(name.chars().map(|character| if is_plain(character) { character } else { '_' }));
 }
 
 fn push_value(text: &mut String, value: &dyn Display) {
-    text.extend(value.to_string().chars().map(|character| match character {
+    let start = text.len();
+    write!(text, "{value}").expect("a string takes any text");
+    if text[start..].bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'.') {
+        return;
+    }
+    let written = text.split_off(start);
+    text.extend(written.chars().map(|character| match character {
         // redis-py reads a value with these as a list of named values, and fails if it is none.
         '=' => ':',
         ',' => ';',

@@ -147,8 +147,7 @@ fn append_only_log(report: &mut Report<'_>, saves: &SaveStatus, requests: u64) {
 
 pub(super) fn keyspace(report: &mut Report<'_>) {
     let store = &report.node.store;
-    for db in 0..report.node.identity.databases {
-        let keys = store.len(db);
+    for (db, keys) in (0..).zip(store.lens()) {
         if keys > 0 {
             let (volatile, ttl) = (store.volatile_len(db), store.average_ttl(db, report.now));
             report.record(&format!("db{db}"), &[("keys", &keys), ("expires", &volatile), ("avg_ttl", &ttl)]);
