@@ -37,8 +37,15 @@ pub enum Replay<'c> {
     Request(Args<'c>),
     /// The replica may run this command.
     Command(&'c [Vec<u8>]),
-    /// The key has got the entry of this other key. The replica may move its own entry.
-    Renamed(Key<'c>),
+    /// The key has got the entry of this other key. The replica may move or copy its own entry.
+    Renamed(Key<'c>, Source),
+}
+
+/// The fate of a rename's source. A copy counts as a rename that keeps it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    Removed,
+    Kept,
 }
 
 /// Collects the changes of a run, command by command.
@@ -47,8 +54,8 @@ pub struct RunChanges {
     ended: Vec<CommandChanges>,
     /// The replays that the running command has named so far.
     replays: Vec<KeyCommand>,
-    /// See [`CommandChanges::renamed_to`], for the running command.
-    renamed_to: Option<KeyName>,
+    /// See [`CommandChanges::rename`], for the running command.
+    rename: Option<(ChangedKeys, Source)>,
     /// The commands that the last [`Self::shorten`] has left.
     left: usize,
 }
@@ -57,8 +64,8 @@ struct CommandChanges {
     event: &'static str,
     keys: ChangedKeys,
     replays: Vec<KeyCommand>,
-    /// Set if the command has only moved an entry from its other key to this one.
-    renamed_to: Option<KeyName>,
+    /// The source and the target, if the command has only moved or copied an entry.
+    rename: Option<(ChangedKeys, Source)>,
 }
 
 /// A database and a key in it.
@@ -76,9 +83,9 @@ impl RunChanges {
         self.replays.push(KeyCommand { db, args: command.into_iter().map(<[u8]>::to_vec).collect() });
     }
 
-    /// Notes that the running command moves the entry of its other key to `target`.
-    pub fn note_rename(&mut self, target: &Key<'_>) {
-        self.renamed_to = Some(name_of(target));
+    /// Notes that the running command only gives the entry of one key to another.
+    pub fn note_rename(&mut self, from: Key<'_>, to: Key<'_>, source: Source) {
+        self.rename = Some((ChangedKeys::from_iter([from, to]), source));
     }
 
     /// Notes the keys that a command has changed. `repeatable` is its request with its only key. It
@@ -97,7 +104,7 @@ impl RunChanges {
             event,
             keys,
             replays: std::mem::take(&mut self.replays),
-            renamed_to: self.renamed_to.take(),
+            rename: self.rename.take(),
         });
     }
 
@@ -122,8 +129,8 @@ impl RunChanges {
         });
         // The keys whose value is sent, each with true once a command that stays lists it.
         let mut whole: HashMap<_, bool> = replayed.into_keys().map(|name| (name, false)).collect();
-        self.ended.retain_mut(|CommandChanges { keys, replays, renamed_to, .. }| {
-            *renamed_to = None;
+        self.ended.retain_mut(|CommandChanges { keys, replays, rename, .. }| {
+            *rename = None;
             replays.retain(|command| !whole.contains_key(&(command.db, command.args[1].clone())));
             let is_needed =
                 |key| whole.get_mut(&name_of(&key)).is_none_or(|is_listed| !std::mem::replace(is_listed, true));
@@ -135,14 +142,16 @@ impl RunChanges {
     /// The changes of all commands that have ended, in the order of the commands.
     pub fn list(&self) -> Vec<KeyChange<'_>> {
         let mut list = Vec::new();
-        for CommandChanges { event, keys, replays, renamed_to } in &self.ended {
-            let is_target =
-                |key: &Key<'_>| renamed_to.as_ref().is_some_and(|(db, name)| (key.db(), key.bytes()) == (*db, name));
-            if renamed_to.is_some()
-                && let Some((to, from)) = keys.iter().find(is_target).zip(keys.iter().find(|key| !is_target(key)))
+        for CommandChanges { event, keys, replays, rename } in &self.ended {
+            if let Some((both, source)) = rename
+                && let Some((from, to)) = both.iter().next().zip(both.iter().last())
             {
-                list.push(KeyChange { key: to, event, replay: Replay::Renamed(from) });
-                list.push(KeyChange { key: from, event, replay: Replay::Value });
+                list.push(KeyChange { key: to, event, replay: Replay::Renamed(from, *source) });
+                list.extend((*source == Source::Removed).then_some(KeyChange {
+                    key: from,
+                    event,
+                    replay: Replay::Value,
+                }));
                 continue;
             }
             let has_replay = |key: &Key<'_>| replays.iter().any(|command| command.is_for(key));
@@ -161,7 +170,7 @@ impl Replay<'_> {
     /// The length of the command. `None` if there is none.
     pub fn bytes(self) -> Option<usize> {
         match self {
-            Replay::Value | Replay::Renamed(_) => None,
+            Replay::Value | Replay::Renamed(..) => None,
             Replay::Request(args) => Some(args.iter().map(<[u8]>::len).sum()),
             Replay::Command(args) => Some(args.iter().map(Vec::len).sum()),
         }
@@ -202,7 +211,7 @@ mod tests {
         let describe = |KeyChange { key, event, replay }: KeyChange<'_>| {
             let replay = match replay {
                 Replay::Command(args) => args.join(&b' '),
-                Replay::Renamed(from) => [b"from ", from.bytes()].concat(),
+                Replay::Renamed(from, _) => [b"from ", from.bytes()].concat(),
                 Replay::Value | Replay::Request(_) => b"value".to_vec(),
             };
             format!("{event} {}: {}", key.bytes().escape_ascii(), replay.escape_ascii())
@@ -249,10 +258,14 @@ mod tests {
     #[test]
     fn the_target_of_a_rename_is_listed_before_its_source() {
         let mut changes = RunChanges::default();
-        changes.note_rename(&Store::new(StoreConfig::default()).key(0, 0, b"b"));
+        let store = Store::new(StoreConfig::default());
+        changes.note_rename(store.key(0, 0, b"a"), store.key(0, 0, b"b"), Source::Removed);
         end(&mut changes, "rename a", &["a", "b"]);
         end(&mut changes, "rpush b 1", &["b"]);
         assert_eq!(described(&changes), ["rename b: from a", "rename a: value", "rpush b: rpush b 1"]);
+        changes.note_rename(store.key(0, 0, b"b"), store.key(0, 0, b"c"), Source::Kept);
+        end(&mut changes, "copy b", &["c"]);
+        assert_eq!(described(&changes)[3..], ["copy c: from b"]);
     }
 
     #[test]

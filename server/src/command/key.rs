@@ -13,14 +13,19 @@ pub(crate) mod scan;
 pub(crate) mod sort;
 
 use forebay_resp::Args;
-use forebay_store::{Key, Keyspace, LentEntry, ObjectType, Presence, ReadOptions};
+use forebay_store::{Key, Keyspace, ObjectType, Presence, ReadOptions};
 
+use crate::base::changes::Source;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::options::OptionParser;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
 use crate::command::key_specs::TAKEN;
+
+/// A smaller value that is renamed or copied is sent to the replicas, because a partial sync cannot
+/// repeat a rename. In bytes.
+const NAMES_FROM: usize = 64 << 10;
 
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
 
@@ -223,7 +228,9 @@ fn copy(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     if copies {
         call.guard_target(to)?;
         let mut room = call.room();
-        room.take(keyspace.peek(from).map_or(0, |entry| entry.memory_usage()))?;
+        let bytes = keyspace.peek(from).map_or(0, |entry| entry.memory_usage());
+        room.take(bytes)?;
+        replicate_by_names(call, keyspace, [from, to], bytes, Source::Kept);
         keyspace.copy_of(from).into_iter().for_each(|copied| keyspace.put(to, copied));
         call.notify(keyspace, Classes::GENERIC, "copy_to", to);
     }
@@ -264,19 +271,30 @@ fn is_free(keyspace: &mut Keyspace<'_>, to: &Key<'_>) -> bool {
 
 fn put_under(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, from: &Key<'_>, to: &Key<'_>) {
     if let Some(entry) = keyspace.take(from) {
-        // A key of a group may have an entry that replicas or the log lack.
-        if entry.allocated() >= LentEntry::HUGE
-            && keyspace.lists_changes()
-            && !call.node.cache.is_in_group(from.bytes())
-            && !call.node.cache.is_in_group(to.bytes())
-        {
-            call.session.run.changes.get_or_insert_default().note_rename(to);
-        }
+        replicate_by_names(call, keyspace, [from, to], entry.allocated(), Source::Removed);
         keyspace.put(to, entry);
         let (left, arrived) =
             if from.db() == to.db() { ("rename_from", "rename_to") } else { ("move_from", "move_to") };
         call.notify(keyspace, Classes::GENERIC, left, from);
         call.notify(keyspace, Classes::GENERIC, arrived, to);
+    }
+}
+
+/// Lets replicas use their own entry of `from`, if the value is large.
+fn replicate_by_names(
+    call: &mut Call<'_>,
+    keyspace: &Keyspace<'_>,
+    [from, to]: [&Key<'_>; 2],
+    bytes: usize,
+    source: Source,
+) {
+    // A key of a group may have an entry that replicas or the log lack.
+    if bytes >= NAMES_FROM
+        && keyspace.lists_changes()
+        && !call.node.cache.is_in_group(from.bytes())
+        && !call.node.cache.is_in_group(to.bytes())
+    {
+        call.session.run.changes.get_or_insert_default().note_rename(*from, *to, source);
     }
 }
 

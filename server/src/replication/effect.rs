@@ -25,6 +25,7 @@ use forebay_store::{EvictionScope, UnixMillis};
 use smallvec::SmallVec;
 
 use super::frames::whole_records;
+use crate::base::changes::Source;
 use reader::FieldReader;
 
 /// Bytes of the length before each record.
@@ -83,11 +84,12 @@ pub enum Record<'r> {
     Sync,
 }
 
-/// An entry moves to another key ([`super::renames`]).
+/// Another key gets an entry ([`super::renames`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rename<'r> {
     pub from: SlotKey<'r>,
     pub to: SlotKey<'r>,
+    pub source: Source,
     /// The sequence number of the command in the slot of `to`.
     pub sequence: u64,
 }
@@ -227,6 +229,7 @@ enum Kind {
     Continue = 24,
     Behind = 25,
     Rename = 26,
+    Copy = 27,
 }
 
 /// Writes one record at the end of a buffer. It is separate from [`Record::write`] so that entries
@@ -399,9 +402,9 @@ impl<'r> Record<'r> {
                 let writer = Writer::new(out, Kind::Digest, *slot).number(*sequence).time(*cutoff);
                 writer.rest(&digest.to_le_bytes())
             }
-            Record::Rename(Rename { from, to, sequence }) => {
-                let target =
-                    Writer::new(out, Kind::Rename, to.slot).number(*sequence).number(to.db.into()).bytes(to.name);
+            Record::Rename(Rename { from, to, source, sequence }) => {
+                let kind = if *source == Source::Kept { Kind::Copy } else { Kind::Rename };
+                let target = Writer::new(out, kind, to.slot).number(*sequence).number(to.db.into()).bytes(to.name);
                 target.rest(&from.slot.to_le_bytes()).number(from.db.into()).bytes(from.name)
             }
             Record::Joint { renames, effects } => {
@@ -437,11 +440,12 @@ impl<'r> Record<'r> {
         let slot = reader.slot()?;
         let record = match kind {
             Kind::Joint => Record::joint_of(reader.parts(Record::read_part)?)?,
-            Kind::Rename => {
+            Kind::Rename | Kind::Copy => {
+                let source = if kind == Kind::Copy { Source::Kept } else { Source::Removed };
                 let sequence = reader.number()?;
                 let to = SlotKey { slot, db: reader.db()?, name: reader.bytes()? };
                 let from = SlotKey { slot: reader.slot()?, db: reader.db()?, name: reader.bytes()? };
-                Record::Rename(Rename { from, to, sequence })
+                Record::Rename(Rename { from, to, source, sequence })
             }
             Kind::Follow => Record::Follow {
                 slot,
@@ -539,7 +543,7 @@ impl<'r> Record<'r> {
     /// Reads one of the changes of several slots.
     fn read_part(bytes: &'r [u8]) -> Result<Record<'r>, MalformedRecord> {
         match FieldReader::new(bytes)?.0 {
-            Kind::Put | Kind::Remove | Kind::Run | Kind::Together | Kind::Rename => Record::read(bytes),
+            Kind::Put | Kind::Remove | Kind::Run | Kind::Together | Kind::Rename | Kind::Copy => Record::read(bytes),
             _ => Err(MalformedRecord),
         }
     }

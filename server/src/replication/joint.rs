@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_store::Keyspace;
 use parking_lot::MutexGuard;
+use smallvec::SmallVec;
 
 use super::effect::{MAX_RECORD, Record, Rename, Writer};
 use super::outbox::Delivery;
@@ -31,6 +32,8 @@ use super::{Recorded, Replication};
 
 /// The changes of one slot.
 struct SlotChanges<'r, 'w> {
+    slot: u16,
+    /// Empty if the slot only has the source of a copy.
     changes: &'r [ChangedKey<'w>],
     local: MutexGuard<'r, SlotState>,
     /// The record that follows the command's renames.
@@ -58,10 +61,6 @@ impl Receiver {
 }
 
 impl SlotChanges<'_, '_> {
-    fn slot(&self) -> u16 {
-        self.changes[0].key.slot()
-    }
-
     fn replica_at(&self, receiver: &Receiver) -> Option<&Replica> {
         self.local.replicas.iter().find(|replica| receiver.gets(replica))
     }
@@ -77,18 +76,25 @@ impl Replication {
         renamed: &[RenamedKeys<'_>],
         recorded: &mut Recorded,
     ) {
-        let of_slots = changes.chunk_by(|one, next| one.key.slot() == next.key.slot());
-        let mut slots: Vec<_> = of_slots.filter_map(|changes| self.begin_slot(changes)).collect();
-        let sequence_of = |slot| slots.iter().find(|it| it.slot() == slot).map(|it| it.local.position.sequence);
+        let by_slot = changes.chunk_by(|one, next| one.key.slot() == next.key.slot());
+        let mut of_slots: SmallVec<_, 4> = by_slot.map(|changes| (changes[0].key.slot(), changes)).collect();
+        for slot in renamed.iter().map(|rename| rename.from.slot()) {
+            if let Err(at) = of_slots.binary_search_by_key(&slot, |(slot, _)| *slot) {
+                of_slots.insert(at, (slot, &[]));
+            }
+        }
+        let mut slots: Vec<_> =
+            of_slots.into_iter().filter_map(|(slot, changes)| self.begin_slot(slot, changes)).collect();
+        let sequence_of = |slot| slots.iter().find(|it| it.slot == slot).map(|it| it.local.position.sequence);
         let mut renames = renames::with_sequences(renamed, sequence_of);
         for slot in &mut slots {
             slot.record = self.slot_record(keyspace, slot, !renames.is_empty());
         }
         if slots.iter().map(|slot| slot.record.bytes.len()).sum::<usize>() > MAX_RECORD {
             renames.clear();
-            for SlotChanges { changes, local, record } in &mut slots {
+            for SlotChanges { slot, changes, local, record } in &mut slots {
                 *record = SlotRecord::default();
-                write_removals(changes, local.position.sequence, &mut record.bytes);
+                write_removals(changes, (*slot, local.position.sequence), &mut record.bytes);
             }
         }
         let mut encoded_renames = Vec::new();
@@ -104,7 +110,7 @@ impl Replication {
         let mut receivers: Vec<Receiver> = Vec::new();
         for slot in slots.iter_mut().filter(|slot| !slot.local.replicas.is_empty()) {
             // A partial sync has neither pieces nor other slots.
-            if slot.record.values.is_empty() && !renames.iter().any(|rename| rename.to.slot == slot.slot()) {
+            if slot.record.values.is_empty() && !renames.iter().any(|rename| rename.to.slot == slot.slot) {
                 self.backlog.keep_own(&mut slot.local.last_effect, &slot.record.bytes, &[]);
             }
             for replica in slot.local.replicas.iter().filter(|replica| replica.is_sent_effects()) {
@@ -128,13 +134,12 @@ impl Replication {
                 let receiver = receivers.iter().find(|receiver| receiver.gets(replica));
                 receiver.and_then(|receiver| receiver.ticket).inspect(|ticket| replica.last_sent.set(*ticket))
             };
-            recorded.note(slot.slot(), &slot.local, slot.local.replicas.iter().map(ticket));
+            recorded.note(slot.slot, &slot.local, slot.local.replicas.iter().map(ticket));
         }
     }
 
     /// Gives the changes of one slot their sequence number. `None` if nothing needs their record.
-    fn begin_slot<'r, 'w>(&'r self, changes: &'r [ChangedKey<'w>]) -> Option<SlotChanges<'r, 'w>> {
-        let slot = changes[0].key.slot();
+    fn begin_slot<'r, 'w>(&'r self, slot: u16, changes: &'r [ChangedKey<'w>]) -> Option<SlotChanges<'r, 'w>> {
         let mut local = self.slot_state(slot).lock();
         if !local.is_owner() {
             return None;
@@ -146,7 +151,7 @@ impl Replication {
         } else if self.aof().is_none() {
             return None;
         }
-        Some(SlotChanges { changes, local, record: SlotRecord::default() })
+        Some(SlotChanges { slot, changes, local, record: SlotRecord::default() })
     }
 
     /// The slot's record, for a replica that applies the command's renames first, or for one that does not.
@@ -158,7 +163,7 @@ impl Replication {
     ) -> SlotRecord {
         let changes =
             slot.changes.iter().filter_map(|it| if follows_renames { renames::rest_of(it) } else { Some(*it) });
-        let (place, mut bytes) = ((slot.slot(), slot.local.position.sequence), Vec::new());
+        let (place, mut bytes) = ((slot.slot, slot.local.position.sequence), Vec::new());
         let values = write_changes(keyspace, place, changes, self.pieces_from(), &mut bytes);
         SlotRecord { bytes, values }
     }
@@ -174,7 +179,7 @@ impl Replication {
     ) -> SlotRecord {
         let own = || slots.iter().filter(|slot| slot.replica_at(receiver).is_some());
         let is_complete =
-            |number| own().any(|it| it.slot() == number && it.replica_at(receiver).is_some_and(Replica::is_following));
+            |number| own().any(|it| it.slot == number && it.replica_at(receiver).is_some_and(Replica::is_following));
         if renames.iter().flat_map(Rename::slots).all(is_complete) {
             return SlotRecord::joint(encoded_renames, own().map(|slot| &slot.record));
         }

@@ -72,7 +72,9 @@ impl Replication {
     pub fn record(&self, keyspace: &mut Keyspace<'_>, changes: &mut [KeyChange<'_>]) -> Recorded {
         let mut recorded = Recorded::default();
         match &*changes {
-            [_] => self.record_change(keyspace, &self.changed_key(changes), &mut recorded),
+            [only] if !renames::is_rename(only) => {
+                self.record_change(keyspace, &self.changed_key(changes), &mut recorded)
+            }
             _ => self.record_several(keyspace, changes, &mut recorded),
         }
         recorded
@@ -92,7 +94,7 @@ impl Replication {
         let by_key = changes.chunk_by(|one, next| one.key.is_same(&next.key));
         let keys: SmallVec<_, 4> = by_key.map(|changes| self.changed_key(changes)).collect();
         let share_slot = keys.iter().all(|changed| changed.key.slot() == keys[0].key.slot());
-        let may_join = keys.len() > 1 && self.guards.has(Guard::Record);
+        let may_join = (keys.len() > 1 || !renames.is_empty()) && self.guards.has(Guard::Record);
         if may_join && share_slot && renames.is_empty() {
             self.record_together(keyspace, &keys, recorded);
         } else if may_join {
@@ -327,7 +329,7 @@ impl Replication {
             write_changes(keyspace, (slot, sequence), changes.iter().copied(), self.pieces_from(), &mut record);
         if record.len() > LENGTH + MAX_RECORD {
             record.clear();
-            write_removals(changes, sequence, &mut record);
+            write_removals(changes, (slot, sequence), &mut record);
         }
         self.publish(keyspace, &mut local, (slot, changes.len()), (&mut record, values), self.aof(), recorded);
     }
@@ -365,10 +367,9 @@ pub(super) fn write_changes<'c>(
 
 /// Writes the removal of the changed keys of one slot. As for a single key, changes that are too
 /// long for a record remove their keys from the replicas.
-pub(super) fn write_removals(changes: &[ChangedKey<'_>], sequence: u64, record: &mut Vec<u8>) {
+pub(super) fn write_removals(changes: &[ChangedKey<'_>], (slot, sequence): (u16, u64), record: &mut Vec<u8>) {
     let keys = changes.iter().map(|change| change.key);
     let effects = keys.map(|key| Effect::Remove { db: key.db(), key: key.bytes() }).collect();
-    let slot = changes[0].key.slot();
     Record::Effect { slot, sequence, effect: Effect::Together { effects } }.write(record);
 }
 
@@ -434,7 +435,7 @@ fn write_as_run(
 
 fn args_of(replay: Replay<'_>) -> SmallVec<&[u8], 8> {
     match replay {
-        Replay::Value | Replay::Renamed(_) => SmallVec::new(),
+        Replay::Value | Replay::Renamed(..) => SmallVec::new(),
         Replay::Request(args) => args.iter().collect(),
         Replay::Command(args) => args.iter().map(Vec::as_slice).collect(),
     }

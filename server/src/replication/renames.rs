@@ -1,4 +1,5 @@
-//! Replicates the rename of a huge value as its two names, so that it costs the same at any size.
+//! Replicates the rename of a large value as its two names, so that it costs the same at any size. A copy
+//! is a rename that keeps its source.
 //!
 //! **Invariant.** *After a record with renames, a replica has the owner's entries, or has applied none of
 //! the record.*
@@ -6,32 +7,37 @@
 //! 1. The record has the command's renames first, in their order. A rename is among them only if its source
 //!    has the value that replicas have, or has got it by an earlier one ([`select`]).
 //! 2. The effect of a target describes only its changes after its last rename ([`rest_of`]). Each other key
-//!    has its usual effect, which includes the removal of a source.
+//!    has its usual effect, which includes the removal of a source. The slot of a kept source has an effect,
+//!    too, which may be empty. So a replica copies the source at the owner's position.
 //! 3. A peer gets the renames only if it follows both of their slots. Any other peer gets the value in pieces.
 //! 4. A replica that lacks a source even so skips the record, and requests a full sync of its slots.
 //!
 //! The log has the same records. It can be read for some slots only, so it then also reads the slots of
 //! their sources ([`super::aof::uses`]).
 
-use forebay_store::{Key, Keyspace, Presence};
+use forebay_store::{Key, Keyspace, OwnedEntry, Presence};
 
 use super::Replication;
 use super::effect::{Record, Rename, SlotKey};
 use super::recording::ChangedKey;
-use crate::base::changes::{KeyChange, Replay};
+use crate::base::changes::{KeyChange, Replay, Source};
 
-/// The source and the target of a rename.
-pub(super) type RenamedKeys<'c> = [Key<'c>; 2];
+/// A rename that a command has made.
+pub(super) struct RenamedKeys<'c> {
+    pub(super) from: Key<'c>,
+    to: Key<'c>,
+    source: Source,
+}
 
 /// The renames that replicas can repeat, if they may be sent at all. The targets of the others get their
 /// whole values. `changes` must be in the order of the commands.
 pub(super) fn select<'c>(changes: &mut [KeyChange<'c>], may_send: bool) -> Vec<RenamedKeys<'c>> {
     let mut renames = Vec::new();
     for at in 0..changes.len() {
-        let Replay::Renamed(from) = changes[at].replay else { continue };
+        let Replay::Renamed(from, source) = changes[at].replay else { continue };
         let before = changes[..at].iter().rfind(|change| change.key.is_same(&from));
         if may_send && before.is_none_or(is_rename) {
-            renames.push([from, changes[at].key]);
+            renames.push(RenamedKeys { from, to: changes[at].key, source });
         } else {
             changes[at].replay = Replay::Value;
         }
@@ -44,9 +50,9 @@ pub(super) fn with_sequences<'c>(
     renamed: &[RenamedKeys<'c>],
     sequence_of: impl Fn(u16) -> Option<u64>,
 ) -> Vec<Rename<'c>> {
-    let rename = |[from, to]: &RenamedKeys<'c>| {
+    let rename = |RenamedKeys { from, to, source }: &RenamedKeys<'c>| {
         let sequence = sequence_of(from.slot()).and(sequence_of(to.slot()))?;
-        Some(Rename { from: SlotKey::of(from), to: SlotKey::of(to), sequence })
+        Some(Rename { from: SlotKey::of(from), to: SlotKey::of(to), source: *source, sequence })
     };
     renamed.iter().map(rename).collect::<Option<_>>().unwrap_or_default()
 }
@@ -58,8 +64,20 @@ pub(super) fn rest_of<'c>(changed: &ChangedKey<'c>) -> Option<ChangedKey<'c>> {
     (!changes.is_empty()).then_some(ChangedKey { key: changed.key, changes })
 }
 
-fn is_rename(change: &KeyChange<'_>) -> bool {
-    matches!(change.replay, Replay::Renamed(_))
+#[inline]
+pub(super) fn is_rename(change: &KeyChange<'_>) -> bool {
+    matches!(change.replay, Replay::Renamed(..))
+}
+
+impl Rename<'_> {
+    /// The entry for the target. The keyspace must have the source's slot.
+    pub(super) fn entry_in(&self, keyspace: &mut Keyspace<'_>) -> Option<OwnedEntry> {
+        let from = self.from.key_in(keyspace);
+        match self.source {
+            Source::Removed => keyspace.take(&from),
+            Source::Kept => keyspace.copy_of(&from),
+        }
+    }
 }
 
 impl<'r> SlotKey<'r> {
@@ -97,9 +115,9 @@ impl Replication {
         if !effects.iter().filter(is_renamed).all(is_next) || !renames.iter().enumerate().all(&mut has_source) {
             return false;
         }
-        for Rename { from, to, .. } in renames {
-            if let Some(entry) = keyspace.take(&from.key_in(keyspace)) {
-                keyspace.put(&to.key_in(keyspace), entry);
+        for rename in renames {
+            if let Some(entry) = rename.entry_in(keyspace) {
+                keyspace.put(&rename.to.key_in(keyspace), entry);
             }
         }
         true

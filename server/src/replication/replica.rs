@@ -451,7 +451,7 @@ fn lock_unless_saving<'h>(host: &'h dyn Host, record: &Record<'_>, now: UnixMill
         Record::Effect { slot, effect, .. } => waits_for_save(host, &mut keyspace, *slot, effect),
         _ => false,
     };
-    // A rename copies nothing, so it need not wait, and neither need the removal of its source.
+    // A rename changes no value, so it need not wait, and neither need the removal of its source.
     (!(host.is_saving() && record.renames().is_empty() && records_of_slots(record).iter().any(waits)))
         .then_some(keyspace)
 }

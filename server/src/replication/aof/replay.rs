@@ -156,14 +156,14 @@ impl<'r> LogReplay<'r> {
     }
 
     /// If the log lacks changes of the source's slot, the target's slot ends before the rename.
-    fn rename(&mut self, Rename { from, to, sequence }: &Rename<'_>) {
+    fn rename(&mut self, rename @ Rename { from, to, sequence, .. }: &Rename<'_>) {
         let is_whole =
             |slot| self.positions[usize::from(slot)] != Position::default() && !self.interrupted.contains(slot);
         if !is_whole(to.slot) {
             return;
         }
         let source = self.lock(from.slot, self.saved_at).filter(|_| is_whole(from.slot));
-        let Some(entry) = source.map(|mut keyspace| keyspace.take(&from.key_in(&keyspace))) else {
+        let Some(entry) = source.map(|mut keyspace| rename.entry_in(&mut keyspace)) else {
             self.interrupted.insert(to.slot);
             return;
         };

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::base::changes::RunChanges;
+use crate::base::changes::{RunChanges, Source};
 use crate::replication::read_leases::ReplicaReads;
 use crate::replication::{EffectStream, Host, MemoryPressure, Recorded, Replication, SlotRole};
 
@@ -107,8 +107,9 @@ fn run_command(store: &Store, keyspace: &mut Keyspace<'_>, db: u16, args: Args<'
                 keyspace.set_string(&key, &args[at + 1], Expiry::None);
             }
         }
-        b"rename" => {
-            let entry = keyspace.take(&key).expect("the source exists");
+        name @ (b"rename" | b"copy") => {
+            let entry = if name == b"copy" { keyspace.copy_of(&key) } else { keyspace.take(&key) };
+            let entry = entry.expect("the source exists");
             keyspace.put(&store.key(db, slot_of(&args[2]), &args[2]), entry);
         }
         b"del" => args.iter().skip(1).for_each(|name| {
@@ -145,10 +146,12 @@ impl Node {
             let key = |at: usize| self.store.key(db, slot_of(&args[at]), args.get(at).expect("a key"));
             keyspace.list_changes(None);
             run_command(&self.store, &mut keyspace, db, args);
-            if &args[0] == b"rename" {
-                changes.note_rename(&key(2));
+            match &args[0] {
+                b"rename" => changes.note_rename(key(1), key(2), Source::Removed),
+                b"copy" => changes.note_rename(key(1), key(2), Source::Kept),
+                _ => {}
             }
-            let has_one_key = !matches!(&args[0], b"mset" | b"del" | b"rename");
+            let has_one_key = !matches!(&args[0], b"mset" | b"del" | b"rename" | b"copy");
             changes.end_command("test", keyspace.take_changed_keys(None), has_one_key.then_some((args, &key(1))));
         }
         self.replication.record(&mut keyspace, &mut changes.list())

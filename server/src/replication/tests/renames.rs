@@ -57,6 +57,28 @@ fn a_replica_with_both_slots_gets_only_the_names() {
 }
 
 #[test]
+fn a_replica_makes_a_copy_itself_before_it_changes_the_source() {
+    run(async {
+        let mut cluster = together(2).await;
+        let (owner, replica) = (cluster.owner(0), cluster.other(0));
+        add_hash(&owner, b"{a}1");
+        cluster.settle(&slots()).await;
+        let synced = full_syncs(&owner);
+        owner.execute(0, &[b"copy", b"{a}1", b"{b}1"]);
+        owner.execute(0, &[b"copy", b"{a}1", b"{a}2"]);
+        owner.execute_all(
+            0,
+            &[&[b"copy", b"{a}1", b"{c}1"], &[b"hset", b"{a}1", b"new", b"v"], &[b"hdel", b"{c}1", b"0"]],
+        );
+        assert!(queued(&owner) < NAMES_ONLY && !owner.store.has_lent());
+        owner.execute_all(0, &[&[b"hset", b"{a}1", b"newer", b"v"], &[b"copy", b"{a}1", b"{c}2"]]);
+        cluster.settle(&slots()).await;
+        let lengths = [b"{a}1", b"{a}2", b"{b}1", b"{c}1", b"{c}2"].map(|name| fields(&replica, name));
+        assert_eq!((lengths, full_syncs(&owner)), ([302, 300, 300, 299, 302].map(Some), synced));
+    });
+}
+
+#[test]
 fn a_replica_with_one_of_the_slots_gets_the_value_in_pieces() {
     run(async {
         let mut cluster = TestCluster::new(3, 2);
@@ -110,17 +132,19 @@ fn two_values_swap_their_names_in_one_record() {
 
 #[test]
 fn a_replica_that_lacks_the_source_gets_a_full_sync() {
-    run(async {
-        let mut cluster = together(2).await;
-        let (owner, replica) = (cluster.owner(0), cluster.other(0));
-        add_hash(&owner, b"{a}");
-        cluster.settle(&slots()).await;
-        let key = replica.store.key(0, slot_of(b"{a}"), b"{a}");
-        replica.store.lock(key.slot(), START).discard(&key);
-        owner.execute(0, &[b"rename", b"{a}", b"{b}"]);
-        cluster.settle(&slots()).await;
-        assert_eq!(fields(&replica, b"{b}"), Some(300));
-    });
+    for command in [&b"rename"[..], b"copy"] {
+        run(async {
+            let mut cluster = together(2).await;
+            let (owner, replica) = (cluster.owner(0), cluster.other(0));
+            add_hash(&owner, b"{a}");
+            cluster.settle(&slots()).await;
+            let key = replica.store.key(0, slot_of(b"{a}"), b"{a}");
+            replica.store.lock(key.slot(), START).discard(&key);
+            owner.execute(0, &[command, b"{a}", b"{b}"]);
+            cluster.settle(&slots()).await;
+            assert_eq!(fields(&replica, b"{b}"), Some(300));
+        });
+    }
 }
 
 #[test]

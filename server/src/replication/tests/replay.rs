@@ -4,6 +4,7 @@ use forebay_cluster::state::{Position, SlotSet};
 use forebay_store::UnixMillis;
 
 use super::*;
+use crate::base::changes::Source;
 use crate::replication::aof::replay::{LogReplay, RenameSources};
 use crate::replication::aof::uses::LogUses;
 use crate::replication::effect::{Effect, Record, Rename, SlotKey};
@@ -32,9 +33,13 @@ impl Log {
         self
     }
 
-    fn rename(mut self, from: &[u8], to: &[u8]) -> Log {
+    fn rename(self, from: &[u8], to: &[u8]) -> Log {
+        self.pass_on(from, to, Source::Removed)
+    }
+
+    fn pass_on(mut self, from: &[u8], to: &[u8], source: Source) -> Log {
         let [from, to] = [from, to].map(|name| SlotKey { slot: slot_of(name), db: 0, name });
-        Record::Rename(Rename { from, to, sequence: 1 }).write(&mut self.0);
+        Record::Rename(Rename { from, to, source, sequence: 1 }).write(&mut self.0);
         self
     }
 
@@ -92,6 +97,16 @@ fn a_value_is_followed_through_slots_that_are_not_restored() {
     let node = new_node();
     assert_eq!(log.rename(b"{a}1", b"{b}").rename(b"{b}", b"{c}").replay(&node, &[b"{c}"]), (1, SlotSet::new()));
     assert!(has(&node, b"{c}"));
+}
+
+#[test]
+fn a_copy_keeps_its_source_whether_or_not_that_is_restored() {
+    let log = Log::default().put(b"{a}", Expiry::None).pass_on(b"{a}", b"{b}", Source::Kept);
+    for wanted in [&[&b"{a}"[..], b"{b}"][..], &[b"{b}"]] {
+        let node = new_node();
+        assert_eq!(log.replay(&node, wanted), (wanted.len(), SlotSet::new()));
+        assert!(wanted.iter().all(|name| has(&node, name)));
+    }
 }
 
 #[test]

@@ -28,6 +28,16 @@ impl ChangedKeys {
     }
 }
 
+impl<'k> FromIterator<Key<'k>> for ChangedKeys {
+    fn from_iter<I: IntoIterator<Item = Key<'k>>>(keys: I) -> Self {
+        let mut all = ChangedKeys::default();
+        for key in keys {
+            all.push(&key);
+        }
+        all
+    }
+}
+
 /// A view's part of the listing.
 #[derive(Default)]
 pub(super) struct Listing {
