@@ -1,6 +1,6 @@
 //! A table with one value for each slot.
 
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 
 use forebay_cluster::SLOT_COUNT;
 
@@ -18,5 +18,11 @@ impl<T> Deref for SlotArray<T> {
     #[inline]
     fn deref(&self) -> &[T] {
         &self.0
+    }
+}
+
+impl<T> DerefMut for SlotArray<T> {
+    fn deref_mut(&mut self) -> &mut [T] {
+        &mut self.0
     }
 }

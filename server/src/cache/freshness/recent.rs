@@ -76,8 +76,8 @@ pub struct RecentChanges {
 
 struct Section {
     floors: [Floor; SLOTS_PER_SECTION as usize],
-    /// The floors that `FOREBAY.INVALIDATE` has set.
-    invalidated: [Floor; SLOTS_PER_SECTION as usize],
+    /// The floors that `FOREBAY.INVALIDATE` has set. `None` before the first one.
+    invalidated: Option<Box<[Floor; SLOTS_PER_SECTION as usize]>>,
     /// When [`RecentChanges::forget`] was last called for the slot. Another node may have stored the
     /// entries from before that time. `None` if it was never called.
     since: [Option<Instant>; SLOTS_PER_SECTION as usize],
@@ -152,7 +152,9 @@ impl RecentChanges {
     /// the database may not have that commit yet.
     pub fn invalidated(&self, slot: u16, now: Instant) {
         self.has_invalidations.store(true, Relaxed);
-        self.section(slot).lock().invalidated[place(slot)] = Floor::Forgotten { since: now, xid: None };
+        let mut section = self.section(slot).lock();
+        let floors = section.invalidated.get_or_insert_with(|| Box::new([Floor::None; _]));
+        floors[place(slot)] = Floor::Forgotten { since: now, xid: None };
     }
 
     /// False if the load is from a read replica, and may be older than [`Self::invalidated`]. The
@@ -162,7 +164,8 @@ impl RecentChanges {
         if !self.has_invalidations.load(Relaxed) {
             return true;
         }
-        let floor = &mut self.section(slot).lock().invalidated[place(slot)];
+        let mut section = self.section(slot).lock();
+        let Some(floor) = section.invalidated.as_mut().map(|floors| &mut floors[place(slot)]) else { return true };
         let is_over = now.checked_sub(INVALIDATION_LASTS).is_some_and(|long_ago| floor.is_before(long_ago));
         floor.admits(target, snapshot, load.began) || target == PRIMARY || is_over
     }
@@ -281,7 +284,7 @@ impl RecentChanges {
             // A request may be about to compare a finished load with the changes of its key
             // ([`Self::sees_changes`]). So they stay until a load shows that they were undone.
             let (changed, budget) = (std::mem::take(&mut section.changed), section.budget);
-            let (invalidated, since) = (section.invalidated, [Some(now); SLOTS_PER_SECTION as usize]);
+            let (invalidated, since) = (section.invalidated.take(), [Some(now); SLOTS_PER_SECTION as usize]);
             *section = Section { floors, invalidated, since, changed, budget, ..Section::new() };
         }
     }
@@ -341,7 +344,7 @@ impl Section {
         let loads = [Xid(0); SLOTS_PER_SECTION as usize];
         let since = [None; SLOTS_PER_SECTION as usize];
         let (changed, own, loaded) = Default::default();
-        Section { floors, invalidated: floors, since, loads, changed, own, loaded, budget: usize::MAX }
+        Section { floors, invalidated: None, since, loads, changed, own, loaded, budget: usize::MAX }
     }
 
     fn floor(&self, slot: u16) -> Floor {

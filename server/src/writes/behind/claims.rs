@@ -155,7 +155,7 @@ async fn round(
         .map(|(slot, since)| async move { renew_versions(writes, slot, since).await.then_some((slot, since)) });
     report.claimed.extend(renewing.buffer_unordered(TOGETHER).collect::<Vec<_>>().await.into_iter().flatten());
     let is_reported = report == cutoffs.report_of(here) || propose(membership, here, &report).await;
-    is_offered && is_reported && (!is_used || behind.unclaimed.lock().0.is_empty())
+    is_offered && is_reported && (!is_used || behind.unclaimed.lock().is_empty())
 }
 
 /// The latest epoch at which any node took over a slot that it has not claimed. 0 if there is none.
@@ -175,16 +175,16 @@ fn claimable(writes: &Writes, state: &ClusterState, members: &Members, cutoffs: 
     let is_waited_for = |member: &Member| member.status != MemberStatus::Lost;
     let mut claimable = Vec::new();
     let mut unclaimed = behind.unclaimed.lock();
-    unclaimed.0.retain(|slot, takeover| {
-        let is_current = writes.core.roles.get(*slot).owns() && state.slot(*slot).owned_since <= takeover.since;
-        let is_claimed = cutoffs.of_slot(*slot) >= takeover.since;
+    unclaimed.retain(|slot, takeover| {
+        let is_current = writes.core.roles.get(slot).owns() && state.slot(slot).owned_since <= takeover.since;
+        let is_claimed = cutoffs.of_slot(slot) >= takeover.since;
         is_current && !is_claimed
     });
-    for (slot, takeover) in &mut unclaimed.0 {
-        let has_all = takeover.former.is_some_and(|former| former > 0 && former == cutoffs.of_slot(*slot))
+    for (slot, takeover) in unclaimed.iter_mut() {
+        let has_all = takeover.former.is_some_and(|former| former.get() == cutoffs.of_slot(slot))
             || members.iter().all(|member| has_offered(member, takeover.since));
         if has_all && takeover.is_in_journal {
-            claimable.push((*slot, takeover.since));
+            claimable.push((slot, takeover.since));
         }
         // If a slot can be claimed, its records wait until its cutoff is raised. If they were
         // written earlier, and all nodes restarted before the cutoff is raised, a write could be
@@ -217,9 +217,9 @@ async fn add_to_journal(writes: &Writes) {
     let behind = &writes.behind;
     let at = former_owner_has_ended_by(writes);
     let new: Vec<(u16, u64)> = {
-        let unclaimed = behind.unclaimed.lock();
-        let new = unclaimed.0.iter().filter(|(_, takeover)| !takeover.is_in_journal);
-        new.map(|(slot, takeover)| (*slot, takeover.since)).collect()
+        let mut unclaimed = behind.unclaimed.lock();
+        let new = unclaimed.iter_mut().filter(|(_, takeover)| !takeover.is_in_journal);
+        new.map(|(slot, takeover)| (slot, takeover.since)).collect()
     };
     stream::iter(new).for_each_concurrent(TOGETHER, |(slot, since)| add_slot_to_journal(writes, slot, since, at)).await;
     behind.due.notify_one();
@@ -239,7 +239,7 @@ async fn add_slot_to_journal(writes: &Writes, slot: u16, since: u64, at: Instant
     });
     let is_in_journal = join_all(added).await.into_iter().all(|is_written| is_written) && has_all;
     // The node may have lost the slot meanwhile, and taken it over again.
-    if let Some(takeover) = behind.unclaimed.lock().0.get_mut(&slot).filter(|takeover| takeover.since == since) {
+    if let Some(takeover) = behind.unclaimed.lock().get_mut(slot).filter(|takeover| takeover.since == since) {
         takeover.is_in_journal = is_in_journal;
     }
 }
@@ -248,7 +248,7 @@ async fn add_slot_to_journal(writes: &Writes, slot: u16, since: u64, at: Instant
 /// slot over, and writes them to the journal. So they are not obsolete after the slot's cutoff was
 /// raised to `since`. Returns false if the journal could not be written, or the slot has moved.
 async fn renew_versions(writes: &Writes, slot: u16, since: u64) -> bool {
-    let has_offers = writes.behind.unclaimed.lock().0.get(&slot).is_some_and(|takeover| takeover.has_offers);
+    let has_offers = writes.behind.unclaimed.lock().get(slot).is_some_and(|takeover| takeover.has_offers);
     if has_offers && !await_earlier_writes(writes, slot).await {
         return false;
     }
@@ -273,7 +273,7 @@ async fn renew_versions(writes: &Writes, slot: u16, since: u64) -> bool {
     if !is_in_journal {
         // The next call skips these records, because they have their new versions already. So all
         // records of the slot are added to the journal again.
-        if let Some(takeover) = behind.unclaimed.lock().0.get_mut(&slot) {
+        if let Some(takeover) = behind.unclaimed.lock().get_mut(slot) {
             takeover.is_in_journal = false;
         }
     }

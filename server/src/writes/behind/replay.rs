@@ -37,7 +37,10 @@ pub fn inherit(writes: &Writes, keyspace: &mut Keyspace<'_>, slot: u16) {
     }
     // This happens before this node's first write of the slot, so that new writes cannot overtake
     // the former owner's last statement.
-    behind.schedule.lock().hold_back(slot, flush::former_owner_has_ended_by(writes));
+    let mut schedule = behind.schedule.lock();
+    schedule.end_holds(Instant::now());
+    schedule.hold_back(slot, flush::former_owner_has_ended_by(writes));
+    drop(schedule);
     behind.is_used.store(true, Relaxed);
     behind.claim_again.notify_one();
 }
@@ -81,7 +84,7 @@ fn take(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8
         Continue(next) => next,
     };
     put(writes, keyspace, key, &next);
-    if let Some(takeover) = writes.behind.unclaimed.lock().0.get_mut(&key.slot()) {
+    if let Some(takeover) = writes.behind.unclaimed.lock().get_mut(key.slot()) {
         takeover.has_offers = true;
     }
     writes.core.replicate(keyspace, key);
@@ -119,7 +122,7 @@ fn record_to_store(
 
 /// True while further journals may arrive.
 pub(super) fn keeps_sources(writes: &Writes, slot: u16) -> bool {
-    writes.behind.unclaimed.lock().0.contains_key(&slot)
+    writes.behind.unclaimed.lock().get(slot).is_some()
 }
 
 /// Stores a pending record.

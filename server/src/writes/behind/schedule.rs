@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use forebay_cluster::state::SlotSet;
 use forebay_store::Keyspace;
 
 use super::state::MAX_KEYS;
@@ -20,15 +21,16 @@ const SPLIT: usize = 8;
 /// written even if it fails again.
 const AFTER_HOLD: Duration = Duration::from_secs(1);
 
+/// Slots whose delays end within this time share a [`Hold`].
+const HOLD_SPREAD: Duration = Duration::from_millis(100);
+
 /// The pending keys, each with the time at which it is due.
 #[derive(Default)]
 pub(crate) struct Schedule {
     by_key: HashMap<Bytes, Planned>,
     /// The keys that are not being written now, by due time and a unique number.
     by_time: BTreeMap<(Instant, u64), Bytes>,
-    /// Slots that this node has taken over, each with the time at which the former owner's last
-    /// statement has surely ended. Their keys are not due before that time.
-    held_back: HashMap<u16, Instant>,
+    held_back: Vec<Hold>,
     bytes: u64,
     /// The configured limit of pending bytes.
     max_bytes: u64,
@@ -38,6 +40,15 @@ pub(crate) struct Schedule {
     last_number: u64,
     /// Since [`Self::hurry`], the keys that could not be written when they were due.
     postponed: Option<HashSet<Bytes>>,
+}
+
+/// Slots that this node has taken over. Their keys are not due before `until`, when the former
+/// owner's last statement has surely ended.
+struct Hold {
+    slots: SlotSet,
+    /// The end of the first slot's delay.
+    first: Instant,
+    until: Instant,
 }
 
 /// A key that is due.
@@ -181,15 +192,24 @@ impl Schedule {
     /// earlier time, keys from then may still be planned, and are delayed, too. [`Self::hurry`]
     /// does not shorten the delay.
     pub(crate) fn hold_back(&mut self, slot: u16, until: Instant) {
-        self.held_back.insert(slot, until);
+        match self.held_back.last_mut().filter(|hold| (hold.first..hold.first + HOLD_SPREAD).contains(&until)) {
+            Some(hold) => {
+                hold.slots.insert(slot);
+                hold.until = hold.until.max(until);
+            }
+            None => self.held_back.push(Hold { slots: SlotSet::from_iter([slot]), first: until, until }),
+        }
+    }
+
+    /// Forgets the delays of [`Self::hold_back`] that are over.
+    pub(crate) fn end_holds(&mut self, now: Instant) {
+        self.held_back.retain(|hold| hold.until > now);
     }
 
     /// Takes up to `most` keys that are due, in order. The caller passes each of them to
     /// [`Self::done`], [`Self::again`] or [`Self::postpone`].
     pub(crate) fn take_due(&mut self, now: Instant, most: usize) -> Vec<Due> {
-        if self.held_back.values().all(|until| *until <= now) {
-            self.held_back.clear();
-        }
+        self.end_holds(now);
         let mut due = Vec::new();
         while due.len() < most {
             let Some(first) = self.by_time.first_entry().filter(|first| first.key().0 <= now) else { break };
@@ -211,7 +231,8 @@ impl Schedule {
         if self.held_back.is_empty() {
             return None;
         }
-        self.held_back.get(&forebay_cluster::slot_of(key)).copied().filter(|until| *until > now)
+        let slot = forebay_cluster::slot_of(key);
+        self.held_back.iter().filter(|hold| hold.until > now && hold.slots.contains(slot)).map(|hold| hold.until).max()
     }
 
     /// The earliest time for which a key is planned. If the key's slot is held back,
@@ -342,6 +363,17 @@ mod tests {
         assert_eq!(keys(schedule.take_due(at(1_000), 9)), [key("{a}before"), key("{a}new")]);
         schedule.again(key("{a}new"), at(1_001));
         assert_eq!(keys(schedule.take_due(at(1_001), 9)), [key("{a}new")]);
+    }
+
+    #[test]
+    fn slots_that_share_a_hold_wait_until_the_last_one_ends() {
+        let (begin, mut schedule) = (Instant::now(), Schedule::default());
+        let at = |millis| begin + Duration::from_millis(millis);
+        for (name, millis) in [(b"a", 1_000), (b"b", 1_050), (b"c", 1_010), (b"d", 1_100), (b"d", 500)] {
+            schedule.hold_back(forebay_cluster::slot_of(name), at(millis));
+        }
+        let ends = [b"a", b"b", b"c", b"d", b"e"].map(|name| schedule.held_until(name, begin));
+        assert_eq!(ends, [Some(at(1_050)), Some(at(1_050)), Some(at(1_050)), Some(at(1_100)), None]);
     }
 
     proptest! {

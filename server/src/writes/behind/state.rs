@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,6 +22,7 @@ use tokio::sync::Notify;
 
 use super::schedule::Schedule;
 use crate::base::log_limit::LogLimit;
+use crate::base::slot_array::SlotArray;
 
 /// Limits on the warnings of write-behind, in lines a minute.
 #[derive(Default)]
@@ -30,9 +32,10 @@ pub(crate) struct Logs {
     pub(super) more_dead_letters: LogLimit<1>,
 }
 
-/// The slots that this node has taken over, and has not claimed yet.
+/// The slots that this node has taken over, and has not claimed yet. Without write-behind, these are all
+/// of its slots.
 #[derive(Default)]
-pub(crate) struct Unclaimed(pub(crate) HashMap<u16, Takeover>);
+pub(crate) struct Unclaimed(SlotArray<Option<Takeover>>);
 
 #[derive(Default)]
 pub(crate) struct Takeover {
@@ -40,7 +43,7 @@ pub(crate) struct Takeover {
     pub(crate) since: u64,
     /// The epoch at which the former owner had taken the slot over. `None` if this node lacks some
     /// of the former owner's data.
-    pub(super) former: Option<u64>,
+    pub(super) former: Option<NonZero<u64>>,
     /// The slot's pending records are in this node's journal.
     pub(super) is_in_journal: bool,
     /// A record was taken from a journal, or has got fields from one.
@@ -51,11 +54,34 @@ pub(crate) struct Takeover {
 
 impl Unclaimed {
     pub(crate) fn may_flush(&self, slot: u16) -> bool {
-        self.0.get(&slot).is_none_or(|takeover| takeover.may_flush)
+        self.get(slot).is_none_or(|takeover| takeover.may_flush)
     }
 
     pub(crate) fn insert(&mut self, slot: u16, since: u64, former: Option<u64>) {
-        self.0.insert(slot, Takeover { since, former, ..Takeover::default() });
+        self.0[usize::from(slot)] =
+            Some(Takeover { since, former: former.and_then(NonZero::new), ..Takeover::default() });
+    }
+
+    pub(super) fn get(&self, slot: u16) -> Option<&Takeover> {
+        self.0[usize::from(slot)].as_ref()
+    }
+
+    pub(super) fn get_mut(&mut self, slot: u16) -> Option<&mut Takeover> {
+        self.0[usize::from(slot)].as_mut()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (u16, &mut Takeover)> {
+        (0..).zip(self.0.iter_mut()).filter_map(|(slot, takeover)| Some((slot, takeover.as_mut()?)))
+    }
+
+    pub(super) fn retain(&mut self, stays: impl Fn(u16, &Takeover) -> bool) {
+        for (slot, takeover) in (0..).zip(self.0.iter_mut()) {
+            takeover.take_if(|takeover| !stays(slot, takeover));
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.iter().all(Option::is_none)
     }
 }
 

@@ -55,7 +55,7 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<AcceptedChan
     }
     // The store will soon have a record, so reads must look for records from now on.
     behind.is_used.store(true, Relaxed);
-    let is_unclaimed = behind.unclaimed.lock().0.contains_key(&key.slot());
+    let is_unclaimed = behind.unclaimed.lock().get(key.slot()).is_some();
     if is_unclaimed {
         replay::take_from_own_journal(writes, &change.key).await;
     }
