@@ -233,6 +233,8 @@ async fn announce(node: &Node, config: &Config, ports: Ports, served: Option<Ser
     if let Some(served) = served {
         tables::log_advice(served);
     }
+    // Until then, a member still tells the cluster about itself, with code that rarely runs again.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     memory::end_start();
     std::future::pending().await
 }

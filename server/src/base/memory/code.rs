@@ -5,29 +5,33 @@
 
 use std::ops::Range;
 
-/// Unmaps the pages of the binary that the process has not changed.
+/// Luau needs this library, but hardly ever runs its code. It has a megabyte.
+const CPP_LIBRARY: &str = "/libstdc++.so";
+
+/// Unmaps the pages of the binary and of [`CPP_LIBRARY`] that the process has not changed.
 pub(super) fn release_code() {
     let mappings = std::fs::read_to_string("/proc/self/smaps").unwrap_or_default();
     let binary = std::env::current_exe().unwrap_or_default();
-    for range in unchanged_parts(&mappings, &binary.to_string_lossy()) {
+    let of_binary = unchanged_parts(&mappings, |file| file == binary.to_string_lossy());
+    for range in of_binary.into_iter().chain(unchanged_parts(&mappings, |file| file.contains(CPP_LIBRARY))) {
         let start = std::ptr::without_provenance_mut(range.start);
         // SAFETY: the range is read-only, and all its pages equal the file's, from which the kernel
-        // maps them again. The binary itself is never unmapped.
+        // maps them again. Neither file is ever unloaded.
         unsafe { libc::madvise(start, range.len(), libc::MADV_DONTNEED) };
     }
 }
 
-/// The read-only mappings of `file` up to its code, unless they have anonymous pages, as for a
+/// The read-only mappings of a file up to its code, unless they have anonymous pages, as for a
 /// debugger's breakpoints. Later mappings have the loader's relocations, which QEMU does not show
 /// as anonymous.
-fn unchanged_parts(mappings: &str, file: &str) -> Vec<Range<usize>> {
+fn unchanged_parts(mappings: &str, is_file: impl Fn(&str) -> bool) -> Vec<Range<usize>> {
     let (mut parts, mut candidate, mut has_passed_code) = (Vec::new(), None, false);
     for line in mappings.lines() {
         match Vec::from_iter(line.split_whitespace().take(2))[..] {
             ["Anonymous:", "0"] => parts.extend(candidate.take()),
             [field, _] if field.ends_with(':') => {}
             _ if has_passed_code => break,
-            [range, access @ ("r--p" | "r-xp")] if line.find('/').is_some_and(|at| &line[at..] == file) => {
+            [range, access @ ("r--p" | "r-xp")] if line.find('/').is_some_and(|at| is_file(&line[at..])) => {
                 has_passed_code = access == "r-xp";
                 let address = |text| usize::from_str_radix(text, 16).ok();
                 candidate = range.split_once('-').and_then(|(start, end)| Some(address(start)?..address(end)?));
@@ -54,7 +58,9 @@ mod tests {
                 mapping("6000-7000 rw-p 00005000 fe:00 7    /opt/my app/forebay", 0),
             ];
             Vec::from_iter(
-                unchanged_parts(&mappings.concat(), "/opt/my app/forebay").iter().map(|it| (it.start, it.end)),
+                unchanged_parts(&mappings.concat(), |file| file == "/opt/my app/forebay")
+                    .iter()
+                    .map(|it| (it.start, it.end)),
             )
         };
         assert_eq!(released(0), [(0x1000, 0x2000), (0x2000, 0x5000)]);
