@@ -27,6 +27,11 @@ const LONE: &str = "lone: ";
 /// A round repeats its requests for this long.
 const ROUND: Duration = Duration::from_millis(15);
 
+/// The servers are at rest when they use less than a quarter of this time. A round waits for that, up
+/// to the limit.
+const REST: Duration = Duration::from_millis(2);
+const REST_LIMIT: Duration = Duration::from_secs(2);
+
 /// A script cannot call these commands, or would only repeat another script's case.
 const NOT_IN_SCRIPTS: [&str; 9] = ["ACL", "CLIENT", "COMMAND", "CONFIG", "EVAL", "MOVE", "MULTI", "WATCH", "BLPOP"];
 
@@ -107,9 +112,15 @@ impl Timed {
         {
             self.client.ask(format!("WAIT {} 0\r\n", replicas.len()).as_bytes()).map_err(Failure::Client)?;
         }
-        // The clock of another process lacks the time of a thread that is still running.
-        std::thread::sleep(Duration::from_millis(2));
-        Ok((used() - before) / calls)
+        // Background work, such as freeing or compacting, belongs to the case that has caused it.
+        let (ended, mut last) = (Instant::now(), used());
+        loop {
+            std::thread::sleep(REST);
+            let earlier = std::mem::replace(&mut last, used());
+            if last - earlier < REST / 4 || ended.elapsed() > REST_LIMIT {
+                return Ok((last - before) / calls);
+            }
+        }
     }
 }
 
