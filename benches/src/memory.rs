@@ -5,6 +5,7 @@ mod rows;
 mod tables;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
@@ -13,6 +14,7 @@ use crate::failure::Failure;
 use crate::load::replies::Wire;
 use crate::load::workload::{self, Dataset};
 use crate::option_values::count;
+use crate::progress::pause;
 use crate::{forebay_binary, wire};
 
 /// Measures the memory of a key, by each server's own statistics and by its resident memory, and
@@ -22,7 +24,7 @@ pub(crate) struct Options {
     /// Only this part.
     #[arg(long, value_enum)]
     only: Option<Part>,
-    /// The tables of the part `rows`.
+    /// The tables of the parts `rows` and `learning`.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = tables::Table::value_variants().to_vec())]
     tables: Vec<tables::Table>,
     /// The resident memory in the part `rows`, in MiB.
@@ -52,6 +54,8 @@ enum Part {
     Keys,
     /// The rows that Forebay and Valkey keep in the same memory.
     Rows,
+    /// The latency of requests while a node learns its first dictionary.
+    Learning,
 }
 
 /// The memory of a process in bytes.
@@ -65,12 +69,19 @@ pub(crate) struct Footprint {
 /// The size of a value in the strings with a ttl and in the hashes.
 const SMALL_VALUE: usize = 8;
 
+/// A server gets this time to return the memory that only its start or the writes have needed.
+const SETTLING: Duration = Duration::from_secs(2);
+
 /// Prints the tables.
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
-    if options.only != Some(Part::Rows) {
+    let is_wanted = |part| options.only.is_none_or(|only| only == part);
+    if is_wanted(Part::Keys) {
         measure_keys(options)?;
     }
-    if options.only != Some(Part::Keys) {
+    if is_wanted(Part::Learning) {
+        rows::time_learning(&options.tables)?;
+    }
+    if is_wanted(Part::Rows) {
         rows::run(&options.tables, &options.resident, options.valkey.as_deref().ok_or(Failure::NoValkey)?)?;
     }
     Ok(())
@@ -82,9 +93,9 @@ fn measure_keys(options: &Options) -> Result<(), Failure> {
         contenders.push(("valkey-server", Kind::valkey(binary, 1)));
     }
     if let Some(binary) = &options.baseline {
-        contenders.push(("baseline", Kind::forebay(binary, 1)));
+        contenders.push(("baseline", Kind::Member { binary: binary.clone(), threads: None }));
     }
-    contenders.push(("Forebay", Kind::forebay(&forebay_binary()?, 1)));
+    contenders.push(("Forebay", Kind::Member { binary: forebay_binary()?, threads: None }));
     println!(
         "{} keys of 15 bytes; \"over\" is the memory beyond the bytes of key and value (for a hash: key, fields and values).\n",
         options.keys
@@ -122,8 +133,10 @@ impl Options {
 
 fn print(dataset: &Dataset, name: &'static str, kind: &Kind) -> Result<(), Failure> {
     let mut contender = Contender::start(name, kind)?;
+    pause(SETTLING)?;
     let before = Footprint::of(&contender)?;
     contender.load_dataset(dataset)?;
+    pause(SETTLING)?;
     let after = Footprint::of(&contender)?;
     // For a collection, the figures are those of one element.
     let parts = if dataset.kind.is_collection() { dataset.kind.values() } else { 1 };

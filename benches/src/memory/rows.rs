@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use forebay_redis_tests::connection::Connection;
@@ -43,6 +43,15 @@ const ROUNDS: usize = 10;
 
 const FEED_LIMIT: Duration = Duration::from_secs(60);
 
+/// The table from which a node learns a dictionary is made for a cache of this size.
+const LEARNING_BYTES: u64 = 16 << 20;
+
+/// With this percentage of its used memory as `maxmemory`, a node is short of memory, but evicts nothing.
+const SHORT_LIMIT_PERCENT: u64 = 118;
+
+/// The time for which requests are timed before memory becomes short.
+const TIMED: Duration = Duration::from_secs(1);
+
 /// A server with one client.
 struct Cache<'r> {
     rows: &'r Rows,
@@ -66,7 +75,7 @@ pub(super) fn run(tables: &[Table], megabytes: &[u64], valkey: &Path) -> Result<
     println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     for resident in megabytes.iter().map(|megabytes| megabytes << 20) {
         for table in tables {
-            let name = table.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
+            let name = name_of(*table);
             eprintln!("{name} in {} MiB", resident >> 20);
             let rows = Rows::create(*table, resident)?;
             let mut forebay = Cache::forebay(&rows, "limited")?;
@@ -89,6 +98,32 @@ pub(super) fn run(tables: &[Table], megabytes: &[u64], valkey: &Path) -> Result<
     }
     println!();
     Ok(())
+}
+
+/// Prints the latencies of hits before memory is short, and from then on until a dictionary exists.
+pub(super) fn time_learning(tables: &[Table]) -> Result<(), Failure> {
+    println!("| table | ms until the dictionary | latency before: median, p99, max, µs | meanwhile |");
+    println!("| --- | ---: | ---: | ---: |");
+    for table in tables {
+        let rows = Rows::create(*table, LEARNING_BYTES)?;
+        let mut node = Cache::forebay(&rows, "learning")?;
+        node.read(0..rows.count)?;
+        pause(2 * TIMED)?;
+        let before = node.time_until_dictionary(TIMED);
+        let limit = node.client.figure("memory", "used_memory") / 100 * SHORT_LIMIT_PERCENT;
+        node.set("maxmemory", limit)?;
+        let began = Instant::now();
+        let meanwhile = node.time_until_dictionary(10 * TIMED);
+        let has_learned = node.client.figure("memory", "compression_dictionaries") > 0;
+        let took = if has_learned { began.elapsed().as_millis().to_string() } else { "none".to_owned() };
+        println!("| {} | {took} | {before} | {meanwhile} |", name_of(*table));
+    }
+    println!();
+    Ok(())
+}
+
+fn name_of(table: Table) -> String {
+    table.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 
 impl<'r> Cache<'r> {
@@ -145,6 +180,19 @@ impl<'r> Cache<'r> {
         let rounds = ids.chunks(ids.len().div_ceil(ROUNDS).max(1));
         let ratios = rounds.map(|ids| self.time_gets(ids).div_duration_f64(plain.time_gets(ids)));
         Ok(summary::median(ratios))
+    }
+
+    /// Sends lone GETs, each followed by INFO, for at most `limit`. Returns the latencies of these pairs.
+    fn time_until_dictionary(&mut self, limit: Duration) -> String {
+        let (began, mut micros, mut dictionaries) = (Instant::now(), Vec::new(), 0);
+        while dictionaries == 0 && began.elapsed() < limit {
+            let sent = Instant::now();
+            self.client.command(&format!("GET {NAME}:0"));
+            dictionaries = self.client.figure("memory", "compression_dictionaries");
+            micros.push(sent.elapsed().as_micros());
+        }
+        micros.sort_unstable();
+        [50, 99, 100].map(|percent| micros[(micros.len() - 1) * percent / 100].to_string()).join(", ")
     }
 
     fn time_gets(&mut self, ids: &[usize]) -> Duration {
