@@ -81,7 +81,7 @@ const SHORTEST_PAUSE: UnixMillis = 50;
 const LONGEST_PAUSE: UnixMillis = 120_000;
 
 /// A compaction has found little to gain if it can free less than this fraction of the memory in
-/// use. A goal of the second fraction ends the pause.
+/// use. A goal of the second fraction ends the pause, and each compaction tries to free that much.
 const LITTLE: u64 = 50;
 const MUCH: u64 = 16;
 
@@ -134,6 +134,8 @@ fn advance(upkeep: &Upkeep, present: &mut Option<(Compaction, u64)>, goal: u64, 
     let is_due = || upkeep.core.clock.unix_millis() >= state.rests_until.load(Relaxed) || goal >= memory::used() / MUCH;
     if present.is_none() && goal > 0 && is_due() {
         let holes = Resident::now(upkeep.core.telemetry.program_size).holes;
+        // The walks cost far more than the moves, so a small goal would only bring the next walks sooner.
+        let goal = goal.max(memory::used() / MUCH);
         *present = Some((Compaction::new(usize::try_from(goal).unwrap_or(usize::MAX)), holes));
     }
     if let Some((ended, holes)) = present.take_if(|(compaction, _)| !turn(upkeep, compaction, time)) {
