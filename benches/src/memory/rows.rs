@@ -28,8 +28,9 @@ use crate::{forebay_binary, summary};
 /// The keys of one MGET.
 const BATCH: usize = 500;
 
-/// A server begins with this percentage of the resident memory as its `maxmemory`.
-const FIRST_LIMIT_PERCENT: u64 = 70;
+/// A server's first `maxmemory` is this percentage of the resident memory without the program.
+const FIRST_LIMIT_PERCENT: u64 = 92;
+const PROGRAM_BYTES: u64 = 32 << 20;
 
 /// After a first read of all rows, `maxmemory` is corrected this often, and an eighth is read again.
 const CORRECTIONS: usize = 4;
@@ -152,12 +153,15 @@ impl<'r> Cache<'r> {
 
     fn fill(&mut self, resident: u64) -> Result<Filled, Failure> {
         let count = self.rows.count;
-        let mut limit = resident / 100 * FIRST_LIMIT_PERCENT;
+        let (mut limit, mut evicted) = (resident.saturating_sub(PROGRAM_BYTES) / 100 * FIRST_LIMIT_PERCENT, 0);
         self.set("maxmemory", limit)?;
         self.read(0..count)?;
         for eighth in (4..8).cycle().take(CORRECTIONS) {
-            limit = (limit + resident).saturating_sub(self.process.resident_bytes());
-            self.set("maxmemory", limit)?;
+            // Without evictions, the cache has not reached its last limit yet.
+            if std::mem::replace(&mut evicted, self.client.figure("stats", "evicted_keys")) < evicted {
+                limit = (limit + resident).saturating_sub(self.process.resident_bytes());
+                self.set("maxmemory", limit)?;
+            }
             self.read(count / 8 * eighth..count / 8 * (eighth + 1))?;
         }
         self.read(zipf(count, 1).take(count))?;
