@@ -38,14 +38,14 @@ pub enum Replay<'c> {
     /// The replica may run this command.
     Command(&'c [Vec<u8>]),
     /// The key has got the entry of this other key. The replica may move or copy its own entry.
-    Renamed(Key<'c>, Source),
+    Renamed(Key<'c>, RenameKind),
 }
 
-/// The fate of a rename's source. A copy counts as a rename that keeps it.
+/// A copy counts as a rename that keeps its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
-    Removed,
-    Kept,
+pub enum RenameKind {
+    Move,
+    Copy,
 }
 
 /// Collects the changes of a run, command by command.
@@ -55,7 +55,7 @@ pub struct RunChanges {
     /// The replays that the running command has named so far.
     replays: Vec<KeyCommand>,
     /// See [`CommandChanges::rename`], for the running command.
-    rename: Option<(ChangedKeys, Source)>,
+    rename: Option<(ChangedKeys, RenameKind)>,
     /// The commands that the last [`Self::shorten`] has left.
     left: usize,
 }
@@ -65,7 +65,7 @@ struct CommandChanges {
     keys: ChangedKeys,
     replays: Vec<KeyCommand>,
     /// The source and the target, if the command has only moved or copied an entry.
-    rename: Option<(ChangedKeys, Source)>,
+    rename: Option<(ChangedKeys, RenameKind)>,
 }
 
 /// A database and a key in it.
@@ -84,8 +84,16 @@ impl RunChanges {
     }
 
     /// Notes that the running command only gives the entry of one key to another.
-    pub fn note_rename(&mut self, from: Key<'_>, to: Key<'_>, source: Source) {
-        self.rename = Some((ChangedKeys::from_iter([from, to]), source));
+    pub fn note_rename(&mut self, from: Key<'_>, to: Key<'_>, kind: RenameKind) {
+        self.rename = Some((ChangedKeys::from_iter([from, to]), kind));
+    }
+
+    /// Sends the whole values for the renames so far. Call it when their sources may have changed in a
+    /// way that this list lacks.
+    pub fn forget_renames(&mut self) {
+        for command in &mut self.ended {
+            command.rename = None;
+        }
     }
 
     /// Notes the keys that a command has changed. `repeatable` is its request with its only key. It
@@ -129,8 +137,8 @@ impl RunChanges {
         });
         // The keys whose value is sent, each with true once a command that stays lists it.
         let mut whole: HashMap<_, bool> = replayed.into_keys().map(|name| (name, false)).collect();
-        self.ended.retain_mut(|CommandChanges { keys, replays, rename, .. }| {
-            *rename = None;
+        self.forget_renames();
+        self.ended.retain_mut(|CommandChanges { keys, replays, .. }| {
             replays.retain(|command| !whole.contains_key(&(command.db, command.args[1].clone())));
             let is_needed =
                 |key| whole.get_mut(&name_of(&key)).is_none_or(|is_listed| !std::mem::replace(is_listed, true));
@@ -143,11 +151,11 @@ impl RunChanges {
     pub fn list(&self) -> Vec<KeyChange<'_>> {
         let mut list = Vec::new();
         for CommandChanges { event, keys, replays, rename } in &self.ended {
-            if let Some((both, source)) = rename
+            if let Some((both, kind)) = rename
                 && let Some((from, to)) = both.iter().next().zip(both.iter().last())
             {
-                list.push(KeyChange { key: to, event, replay: Replay::Renamed(from, *source) });
-                list.extend((*source == Source::Removed).then_some(KeyChange {
+                list.push(KeyChange { key: to, event, replay: Replay::Renamed(from, *kind) });
+                list.extend((*kind == RenameKind::Move).then_some(KeyChange {
                     key: from,
                     event,
                     replay: Replay::Value,
@@ -259,11 +267,11 @@ mod tests {
     fn the_target_of_a_rename_is_listed_before_its_source() {
         let mut changes = RunChanges::default();
         let store = Store::new(StoreConfig::default());
-        changes.note_rename(store.key(0, 0, b"a"), store.key(0, 0, b"b"), Source::Removed);
+        changes.note_rename(store.key(0, 0, b"a"), store.key(0, 0, b"b"), RenameKind::Move);
         end(&mut changes, "rename a", &["a", "b"]);
         end(&mut changes, "rpush b 1", &["b"]);
         assert_eq!(described(&changes), ["rename b: from a", "rename a: value", "rpush b: rpush b 1"]);
-        changes.note_rename(store.key(0, 0, b"b"), store.key(0, 0, b"c"), Source::Kept);
+        changes.note_rename(store.key(0, 0, b"b"), store.key(0, 0, b"c"), RenameKind::Copy);
         end(&mut changes, "copy b", &["c"]);
         assert_eq!(described(&changes)[3..], ["copy c: from b"]);
     }

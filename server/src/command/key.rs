@@ -15,7 +15,7 @@ pub(crate) mod sort;
 use forebay_resp::Args;
 use forebay_store::{Key, Keyspace, ObjectType, Presence, ReadOptions};
 
-use crate::base::changes::Source;
+use crate::base::changes::RenameKind;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
@@ -23,9 +23,12 @@ use crate::command::call::options::OptionParser;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
 use crate::command::key_specs::TAKEN;
 
-/// A smaller value that is renamed or copied is sent to the replicas, because a partial sync cannot
-/// repeat a rename. In bytes.
-const NAMES_FROM: usize = 64 << 10;
+/// A rename or a copy of a smaller value sends that value to the replicas. That costs little, and a
+/// partial sync can repeat it. In bytes.
+const LEAST_REPLICATED_BY_NAME: usize = 64 << 10;
+
+/// A larger copy reaches the replicas in pieces, so that they can make room for it meanwhile.
+const MOST_COPIED_BY_REPLICAS: usize = 16 << 20;
 
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
 
@@ -230,7 +233,7 @@ fn copy(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
         let mut room = call.room();
         let bytes = keyspace.peek(from).map_or(0, |entry| entry.memory_usage());
         room.take(bytes)?;
-        replicate_by_names(call, keyspace, [from, to], bytes, Source::Kept);
+        replicate_by_names(call, keyspace, [from, to], bytes, RenameKind::Copy);
         keyspace.copy_of(from).into_iter().for_each(|copied| keyspace.put(to, copied));
         call.notify(keyspace, Classes::GENERIC, "copy_to", to);
     }
@@ -271,7 +274,7 @@ fn is_free(keyspace: &mut Keyspace<'_>, to: &Key<'_>) -> bool {
 
 fn put_under(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, from: &Key<'_>, to: &Key<'_>) {
     if let Some(entry) = keyspace.take(from) {
-        replicate_by_names(call, keyspace, [from, to], entry.allocated(), Source::Removed);
+        replicate_by_names(call, keyspace, [from, to], entry.allocated(), RenameKind::Move);
         keyspace.put(to, entry);
         let (left, arrived) =
             if from.db() == to.db() { ("rename_from", "rename_to") } else { ("move_from", "move_to") };
@@ -286,15 +289,16 @@ fn replicate_by_names(
     keyspace: &Keyspace<'_>,
     [from, to]: [&Key<'_>; 2],
     bytes: usize,
-    source: Source,
+    kind: RenameKind,
 ) {
     // A key of a group may have an entry that replicas or the log lack.
-    if bytes >= NAMES_FROM
+    if bytes >= LEAST_REPLICATED_BY_NAME
+        && (kind == RenameKind::Move || bytes <= MOST_COPIED_BY_REPLICAS)
         && keyspace.lists_changes()
         && !call.node.cache.is_in_group(from.bytes())
         && !call.node.cache.is_in_group(to.bytes())
     {
-        call.session.run.changes.get_or_insert_default().note_rename(*from, *to, source);
+        call.session.run.changes.get_or_insert_default().note_rename(*from, *to, kind);
     }
 }
 

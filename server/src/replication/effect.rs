@@ -25,7 +25,7 @@ use forebay_store::{EvictionScope, UnixMillis};
 use smallvec::SmallVec;
 
 use super::frames::whole_records;
-use crate::base::changes::Source;
+use crate::base::changes::RenameKind;
 use reader::FieldReader;
 
 /// Bytes of the length before each record.
@@ -89,7 +89,7 @@ pub enum Record<'r> {
 pub struct Rename<'r> {
     pub from: SlotKey<'r>,
     pub to: SlotKey<'r>,
-    pub source: Source,
+    pub kind: RenameKind,
     /// The sequence number of the command in the slot of `to`.
     pub sequence: u64,
 }
@@ -402,8 +402,8 @@ impl<'r> Record<'r> {
                 let writer = Writer::new(out, Kind::Digest, *slot).number(*sequence).time(*cutoff);
                 writer.rest(&digest.to_le_bytes())
             }
-            Record::Rename(Rename { from, to, source, sequence }) => {
-                let kind = if *source == Source::Kept { Kind::Copy } else { Kind::Rename };
+            Record::Rename(Rename { from, to, kind, sequence }) => {
+                let kind = if *kind == RenameKind::Copy { Kind::Copy } else { Kind::Rename };
                 let target = Writer::new(out, kind, to.slot).number(*sequence).number(to.db.into()).bytes(to.name);
                 target.rest(&from.slot.to_le_bytes()).number(from.db.into()).bytes(from.name)
             }
@@ -441,11 +441,11 @@ impl<'r> Record<'r> {
         let record = match kind {
             Kind::Joint => Record::joint_of(reader.parts(Record::read_part)?)?,
             Kind::Rename | Kind::Copy => {
-                let source = if kind == Kind::Copy { Source::Kept } else { Source::Removed };
+                let kind = if kind == Kind::Copy { RenameKind::Copy } else { RenameKind::Move };
                 let sequence = reader.number()?;
                 let to = SlotKey { slot, db: reader.db()?, name: reader.bytes()? };
                 let from = SlotKey { slot: reader.slot()?, db: reader.db()?, name: reader.bytes()? };
-                Record::Rename(Rename { from, to, source, sequence })
+                Record::Rename(Rename { from, to, kind, sequence })
             }
             Kind::Follow => Record::Follow {
                 slot,

@@ -1,5 +1,5 @@
-//! Replicates the rename of a large value as its two names, so that it costs the same at any size. A copy
-//! is a rename that keeps its source.
+//! Replicates the rename of a large value as its two names, so that it costs the same at any size.
+//! A copy is a rename that keeps its source.
 //!
 //! **Invariant.** *After a record with renames, a replica has the owner's entries, or has applied none of
 //! the record.*
@@ -20,13 +20,13 @@ use forebay_store::{Key, Keyspace, OwnedEntry, Presence};
 use super::Replication;
 use super::effect::{Record, Rename, SlotKey};
 use super::recording::ChangedKey;
-use crate::base::changes::{KeyChange, Replay, Source};
+use crate::base::changes::{KeyChange, RenameKind, Replay};
 
 /// A rename that a command has made.
 pub(super) struct RenamedKeys<'c> {
     pub(super) from: Key<'c>,
     to: Key<'c>,
-    source: Source,
+    kind: RenameKind,
 }
 
 /// The renames that replicas can repeat, if they may be sent at all. The targets of the others get their
@@ -34,10 +34,10 @@ pub(super) struct RenamedKeys<'c> {
 pub(super) fn select<'c>(changes: &mut [KeyChange<'c>], may_send: bool) -> Vec<RenamedKeys<'c>> {
     let mut renames = Vec::new();
     for at in 0..changes.len() {
-        let Replay::Renamed(from, source) = changes[at].replay else { continue };
+        let Replay::Renamed(from, kind) = changes[at].replay else { continue };
         let before = changes[..at].iter().rfind(|change| change.key.is_same(&from));
         if may_send && before.is_none_or(is_rename) {
-            renames.push(RenamedKeys { from, to: changes[at].key, source });
+            renames.push(RenamedKeys { from, to: changes[at].key, kind });
         } else {
             changes[at].replay = Replay::Value;
         }
@@ -50,9 +50,9 @@ pub(super) fn with_sequences<'c>(
     renamed: &[RenamedKeys<'c>],
     sequence_of: impl Fn(u16) -> Option<u64>,
 ) -> Vec<Rename<'c>> {
-    let rename = |RenamedKeys { from, to, source }: &RenamedKeys<'c>| {
+    let rename = |RenamedKeys { from, to, kind }: &RenamedKeys<'c>| {
         let sequence = sequence_of(from.slot()).and(sequence_of(to.slot()))?;
-        Some(Rename { from: SlotKey::of(from), to: SlotKey::of(to), source: *source, sequence })
+        Some(Rename { from: SlotKey::of(from), to: SlotKey::of(to), kind: *kind, sequence })
     };
     renamed.iter().map(rename).collect::<Option<_>>().unwrap_or_default()
 }
@@ -73,9 +73,9 @@ impl Rename<'_> {
     /// The entry for the target. The keyspace must have the source's slot.
     pub(super) fn entry_in(&self, keyspace: &mut Keyspace<'_>) -> Option<OwnedEntry> {
         let from = self.from.key_in(keyspace);
-        match self.source {
-            Source::Removed => keyspace.take(&from),
-            Source::Kept => keyspace.copy_of(&from),
+        match self.kind {
+            RenameKind::Move => keyspace.take(&from),
+            RenameKind::Copy => keyspace.copy_of(&from),
         }
     }
 }

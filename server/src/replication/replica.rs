@@ -26,6 +26,7 @@ use super::read_leases::{LeaseHolder, ReplicaReads};
 use super::replica_state::{ApplyError, Event};
 use super::slot_state::SlotState;
 use super::{EffectStream, Host, Replication};
+use crate::base::changes::RenameKind;
 use crate::base::stall;
 
 /// The longest time that a replica waits for the cluster state that the sender has already applied.
@@ -427,7 +428,8 @@ fn is_quick(record: &Record<'_>, flushes: &mut usize) -> bool {
         Record::Effect { effect: Effect::Flush { .. }, .. } => {
             flushes.checked_sub(1).map(|left| *flushes = left).is_some()
         }
-        record => matches!(record, Record::Effect { .. } | Record::Joint { .. }),
+        Record::Joint { renames, .. } => renames.iter().all(|rename| rename.kind == RenameKind::Move),
+        record => matches!(record, Record::Effect { .. }),
     }
 }
 

@@ -52,6 +52,8 @@ fn all_data_survives_kills_before_and_after_a_compaction() {
         (true, "RPUSH list:large x; EVAL redis.call('del','a');redis.call('zpopmin','zset:large') 0; MOVE c 2"),
         (false, "SELECT 3; FLUSHDB; SET only 1; SELECT 0; XADD stream:large * new entry; HINCRBY hash:large new 5"),
         (false, "SWAPDB 2 3; APPEND long more"),
+        (false, "COPY big second; APPEND big x; COPY list:large list:second; LPOP list:large"),
+        (false, "COPY big big DB 4; SELECT 4; EVAL redis.call('copy','big','kept','db',5);redis.call('flushdb') 0"),
     ] {
         let mut client = node.connect();
         if compacts {

@@ -197,6 +197,10 @@ impl<'h, 's> ScriptHost<'h, 's> {
         })??;
         if flags.contains(Flags::WRITE) {
             self.keyspace.count_flush();
+            // The log has the flush before the script's other changes.
+            if let Some(changes) = &mut self.session.run.changes {
+                changes.forget_renames();
+            }
         }
         match flow {
             Flow::Continue => {}

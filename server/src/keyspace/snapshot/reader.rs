@@ -128,6 +128,10 @@ impl<'r> Reader<'r> {
                         continue;
                     }
                     if !self.accepts(db, key) {
+                        let key = store.key(db, slot, key);
+                        if uses.is_needed(&key, 0) {
+                            value.move_to(&mut sources.store.lock(slot, saved_at), &key, deadline);
+                        }
                         continue;
                     }
                     let mut keyspace = store.lock(slot, saved_at.min(now));

@@ -41,7 +41,7 @@ pub struct LogReplay<'r> {
 }
 
 /// The slots that are read only because keys were renamed from them, in a store of their own. The node may
-/// have newer data of them, or no role for them.
+/// have newer data of them, or no role for them. That store also has the sources that are not accepted.
 pub struct RenameSources {
     pub slots: SlotSet,
     pub store: Store,
@@ -114,7 +114,10 @@ impl<'r> LogReplay<'r> {
             self.rename(rename);
             return Ok(());
         }
-        let Some(mut keyspace) = self.lock(slot, record.time().unwrap_or(self.saved_at)) else { return Ok(()) };
+        let named = if let Record::Effect { effect, .. } = record { effect.key() } else { None };
+        let is_accepted = named.is_none_or(|(db, name)| (self.accepts)(db, name));
+        let time = record.time().unwrap_or(self.saved_at);
+        let Some(mut keyspace) = self.lock(slot, is_accepted, time) else { return Ok(()) };
         let current = &mut self.positions[usize::from(slot)];
         match record {
             Record::Begin { position, .. } => {
@@ -127,8 +130,8 @@ impl<'r> LogReplay<'r> {
             Record::End { position, .. } => *current = *position,
             Record::Effect { sequence, effect, .. } => {
                 (current.sequence, self.changes) = (*sequence, self.changes + 1);
-                let name = effect.key().filter(|(db, name)| (self.accepts)(*db, name));
-                let key = name.map(|(db, name)| store.key(db, slot, name));
+                let key = named.map(|(db, name)| store.key(db, slot, name));
+                let key = key.filter(|key| is_accepted || self.uses.is_needed(key, self.records));
                 match (effect, key) {
                     (Effect::Flush { db }, _) => keyspace.clear_slot(slot, *db),
                     (Effect::Together { .. }, _) => return Err(ReplayError::Malformed),
@@ -143,11 +146,8 @@ impl<'r> LogReplay<'r> {
                         self.differences += u64::from(left != Some(*size));
                     }
                 }
-                let has_expired = |key: &Key<'_>| keyspace.times(key).deadline.is_some_and(|at| at <= self.now);
-                if let Some(key) = key.filter(|key| has_expired(key) && !self.uses.is_needed(key, self.records)) {
-                    drop(keyspace);
-                    // A lookup removes an expired entry.
-                    let _removed = self.lock(slot, self.now).map(|mut keyspace| keyspace.presence(&key));
+                if let Some(key) = key {
+                    self.drop_if_expired(keyspace, &key, is_accepted);
                 }
             }
             _ => return Err(ReplayError::Malformed),
@@ -162,24 +162,37 @@ impl<'r> LogReplay<'r> {
         if !is_whole(to.slot) {
             return;
         }
-        let source = self.lock(from.slot, self.saved_at).filter(|_| is_whole(from.slot));
-        let Some(entry) = source.map(|mut keyspace| rename.entry_in(&mut keyspace)) else {
+        let [accepts_source, accepts_target] = [from, to].map(|key| (self.accepts)(key.db, key.name));
+        let Some(mut keyspace) = self.lock(from.slot, accepts_source, self.saved_at).filter(|_| is_whole(from.slot))
+        else {
             self.interrupted.insert(to.slot);
             return;
         };
-        let Some(mut keyspace) = self.lock(to.slot, self.saved_at) else { return };
+        let (entry, source) = (rename.entry_in(&mut keyspace), from.key_in(&keyspace));
+        self.drop_if_expired(keyspace, &source, accepts_source);
+        let Some(mut keyspace) = self.lock(to.slot, accepts_target, self.saved_at) else { return };
         let key = to.key_in(&keyspace);
         self.differences += u64::from(entry.is_none());
-        match entry.filter(|_| (self.accepts)(to.db, to.name)) {
+        match entry.filter(|_| accepts_target || self.uses.is_needed(&key, self.records)) {
             Some(entry) => keyspace.put(&key, entry),
             None => keyspace.uninstall(&key),
         }
+        self.drop_if_expired(keyspace, &key, accepts_target);
         self.positions[usize::from(to.slot)].sequence = *sequence;
     }
 
-    /// Locks a slot in its store. `None` if it is no longer being restored.
-    fn lock(&self, slot: u16, now: UnixMillis) -> Option<Keyspace<'r>> {
-        if !self.slots.contains(slot) {
+    /// Keeps an expired entry only for a later record.
+    fn drop_if_expired(&self, keyspace: Keyspace<'_>, key: &Key<'_>, is_accepted: bool) {
+        if keyspace.times(key).deadline.is_some_and(|at| at <= self.now) && !self.uses.is_needed(key, self.records) {
+            drop(keyspace);
+            // A lookup removes an expired entry.
+            let _removed = self.lock(key.slot(), is_accepted, self.now).map(|mut keyspace| keyspace.presence(key));
+        }
+    }
+
+    /// Locks a key's slot in its store. `None` if the slot is no longer being restored.
+    fn lock(&self, slot: u16, is_accepted: bool, now: UnixMillis) -> Option<Keyspace<'r>> {
+        if !is_accepted || !self.slots.contains(slot) {
             return Some(self.sources.store.lock(slot, now));
         }
         let keyspace = self.host.store().lock(slot, now);

@@ -40,7 +40,7 @@ fn record((kind, slot, [a, b, c, d], db, bytes): &Parts) -> Record<'_> {
             renames: Vec::from_iter((a % 2 == 0).then_some(Rename {
                 from: SlotKey { slot, db, name: key },
                 to: SlotKey { slot: slot ^ 1, db: db ^ 1, name: entry },
-                source: if a % 4 == 0 { Source::Kept } else { Source::Removed },
+                kind: if a % 4 == 0 { RenameKind::Copy } else { RenameKind::Move },
                 sequence: *d,
             })),
             effects: vec![

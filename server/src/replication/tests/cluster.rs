@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::base::changes::{RunChanges, Source};
+use crate::base::changes::{RenameKind, RunChanges};
 use crate::replication::read_leases::ReplicaReads;
 use crate::replication::{EffectStream, Host, MemoryPressure, Recorded, Replication, SlotRole};
 
@@ -147,8 +147,8 @@ impl Node {
             keyspace.list_changes(None);
             run_command(&self.store, &mut keyspace, db, args);
             match &args[0] {
-                b"rename" => changes.note_rename(key(1), key(2), Source::Removed),
-                b"copy" => changes.note_rename(key(1), key(2), Source::Kept),
+                b"rename" => changes.note_rename(key(1), key(2), RenameKind::Move),
+                b"copy" => changes.note_rename(key(1), key(2), RenameKind::Copy),
                 _ => {}
             }
             let has_one_key = !matches!(&args[0], b"mset" | b"del" | b"rename" | b"copy");

@@ -4,7 +4,7 @@ use forebay_cluster::state::{Position, SlotSet};
 use forebay_store::UnixMillis;
 
 use super::*;
-use crate::base::changes::Source;
+use crate::base::changes::RenameKind;
 use crate::replication::aof::replay::{LogReplay, RenameSources};
 use crate::replication::aof::uses::LogUses;
 use crate::replication::effect::{Effect, Record, Rename, SlotKey};
@@ -34,12 +34,12 @@ impl Log {
     }
 
     fn rename(self, from: &[u8], to: &[u8]) -> Log {
-        self.pass_on(from, to, Source::Removed)
+        self.pass_on(from, to, RenameKind::Move)
     }
 
-    fn pass_on(mut self, from: &[u8], to: &[u8], source: Source) -> Log {
+    fn pass_on(mut self, from: &[u8], to: &[u8], kind: RenameKind) -> Log {
         let [from, to] = [from, to].map(|name| SlotKey { slot: slot_of(name), db: 0, name });
-        Record::Rename(Rename { from, to, source, sequence: 1 }).write(&mut self.0);
+        Record::Rename(Rename { from, to, kind, sequence: 1 }).write(&mut self.0);
         self
     }
 
@@ -58,7 +58,7 @@ impl Log {
             replication: None,
             slots: &slots,
             sources: &RenameSources { slots: uses.sources_of(&slots), store: node.store.scratch() },
-            accepts: &|_, _| true,
+            accepts: &|_, name| !name.starts_with(b"row:"),
             saved_at: START,
             now: LATER,
             uses: &uses,
@@ -101,12 +101,29 @@ fn a_value_is_followed_through_slots_that_are_not_restored() {
 
 #[test]
 fn a_copy_keeps_its_source_whether_or_not_that_is_restored() {
-    let log = Log::default().put(b"{a}", Expiry::None).pass_on(b"{a}", b"{b}", Source::Kept);
+    let log = Log::default().put(b"{a}", Expiry::None).pass_on(b"{a}", b"{b}", RenameKind::Copy);
     for wanted in [&[&b"{a}"[..], b"{b}"][..], &[b"{b}"]] {
         let node = new_node();
         assert_eq!(log.replay(&node, wanted), (wanted.len(), SlotSet::new()));
         assert!(wanted.iter().all(|name| has(&node, name)));
     }
+}
+
+#[test]
+fn an_expired_source_or_target_is_dropped_after_its_last_use() {
+    let log = Log::default().put(b"template", Expiry::At(START + 1000)).pass_on(b"template", b"a", RenameKind::Copy);
+    let log = log.pass_on(b"template", b"b", RenameKind::Copy).prolong(b"b");
+    let node = new_node();
+    assert_eq!(log.replay(&node, &[b"template", b"a", b"b"]).0, 1);
+    assert!(has(&node, b"b"));
+}
+
+#[test]
+fn a_value_is_followed_through_keys_that_now_belong_to_a_group() {
+    let log = Log::default().put(b"row:1", Expiry::None).rename(b"row:1", b"row:2");
+    let (node, log) = (new_node(), log.pass_on(b"row:2", b"backup", RenameKind::Copy));
+    assert_eq!(log.replay(&node, &[b"row:1", b"row:2", b"backup"]).0, 1);
+    assert!(has(&node, b"backup"));
 }
 
 #[test]
