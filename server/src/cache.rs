@@ -63,13 +63,14 @@ impl Cache {
         origin: Option<Arc<Origin>>,
         groups: Agreement,
     ) -> Cache {
+        let freshness = Freshness::new(origin.is_some());
         Cache {
             core,
             pubsub,
             unfinished,
             origin,
             groups,
-            freshness: Freshness::default(),
+            freshness,
             warnings: Warnings::default(),
             queries: queries::LearnedQueries::default(),
             migrations: migrations::Migrations::default(),

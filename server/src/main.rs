@@ -10,6 +10,5 @@ const _: () = assert!(forebay_cluster::SLOT_COUNT == 16384, "the feature `few-sl
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> ExitCode {
-    forebay::base::memory::begin_with_small_pages();
     forebay::app::program::main()
 }

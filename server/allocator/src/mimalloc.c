@@ -41,14 +41,15 @@ size_t forebay_good_size(size_t size) { return mi_good_size(size); }
 
 // The first chunks hold the first pages of each thread and each size of blocks, which are mostly
 // unused. As huge pages, they would be resident as a whole. The first allocation creates the arena
-// and writes to it, so the process takes no huge pages at all meanwhile.
-void forebay_begin_with_small_pages(void) {
+// and writes to it, so the process takes no huge pages at all meanwhile. This is a constructor,
+// because Rust allocates before `main`.
+__attribute__((constructor)) static void begin_with_small_pages(void) {
 #ifdef MADV_NOHUGEPAGE
   const bool had_huge_pages = prctl(PR_GET_THP_DISABLE, 0, 0, 0, 0) == 0;
   if (had_huge_pages) prctl(PR_SET_THP_DISABLE, 1, 0, 0, 0);
   mi_free(mi_malloc(1));
   mi_arena_t* first = mi_arena_from_index(_mi_subproc_main(), 0);
-  const size_t slices = 6 * MI_BCHUNK_BITS;
+  const size_t slices = 8 * MI_BCHUNK_BITS;
   if (first != NULL && first->slice_count > slices) {
     madvise(mi_arena_start(first), mi_size_of_slices(slices), MADV_NOHUGEPAGE);
   }

@@ -30,9 +30,6 @@ unsafe extern "C" {
     #[link_name = "forebay_good_size"]
     pub safe fn good_size(size: usize) -> usize;
 
-    /// Keeps the system from using huge pages for the first 48 MiB. Call it at the start.
-    #[link_name = "forebay_begin_with_small_pages"]
-    pub safe fn begin_with_small_pages();
     /// From now on, only [`return_empty`] returns empty pages to the system.
     #[link_name = "forebay_keep_empty"]
     pub safe fn keep_empty();

@@ -78,9 +78,6 @@ pub fn good_size(size: usize) -> usize {
 }
 
 /// Does nothing.
-pub fn begin_with_small_pages() {}
-
-/// Does nothing.
 pub fn keep_empty() {}
 
 /// Always 0.

@@ -33,6 +33,9 @@ use crate::app::start::sidecar;
 use crate::base::memory;
 use crate::node::Node;
 
+/// For about this long after it is ready, a member announces itself with code that rarely runs again.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
+
 /// Threads for loads and housekeeping. Requests have threads of their own.
 const BACKGROUND_THREADS: usize = 2;
 
@@ -233,8 +236,7 @@ async fn announce(node: &Node, config: &Config, ports: Ports, served: Option<Ser
     if let Some(served) = served {
         tables::log_advice(served);
     }
-    // Until then, a member still tells the cluster about itself, with code that rarely runs again.
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    tokio::time::sleep(SETTLING_TIME).await;
     memory::end_start();
     std::future::pending().await
 }

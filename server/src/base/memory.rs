@@ -127,11 +127,6 @@ impl Resident {
     }
 }
 
-/// Keeps the memory of a process with little data small. Call it at the start.
-pub fn begin_with_small_pages() {
-    mimalloc::begin_with_small_pages();
-}
-
 /// From now on, only [`give_back`] returns the allocator's empty pages to the system.
 pub fn keep_empty_pages() {
     mimalloc::keep_empty();

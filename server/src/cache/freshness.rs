@@ -134,6 +134,10 @@ impl FreshnessCounts {
 }
 
 impl Freshness {
+    pub(super) fn new(has_origin: bool) -> Freshness {
+        Freshness { recent: RecentChanges::new(has_origin), ..Freshness::default() }
+    }
+
     /// The feeds that this node follows. Empty if it is not the feed leader.
     pub fn feeds(&self) -> Vec<(Feed, FeedStatus)> {
         let mut feeds = Vec::from_iter(self.followed.lock().iter().map(|(feed, view)| (*feed, view.status())));

@@ -128,8 +128,15 @@ enum Floor {
 }
 
 impl RecentChanges {
+    /// A node without a database loads nothing, so its slots share one section, which saves a megabyte.
+    pub fn new(has_origin: bool) -> RecentChanges {
+        let count = if has_origin { SLOT_COUNT / SLOTS_PER_SECTION } else { 1 };
+        let sections = (0..count).map(|_| Mutex::new(Section::new())).collect();
+        RecentChanges { sections, has_invalidations: AtomicBool::new(false) }
+    }
+
     fn section(&self, slot: u16) -> &Mutex<Section> {
-        &self.sections[usize::from(slot / SLOTS_PER_SECTION)]
+        self.sections.get(usize::from(slot / SLOTS_PER_SECTION)).unwrap_or(&self.sections[0])
     }
 
     /// Remembers that a transaction has changed the key. Returns true if the key's entry certainly
@@ -329,8 +336,7 @@ impl RecentChanges {
 
 impl Default for RecentChanges {
     fn default() -> Self {
-        let sections = (0..SLOT_COUNT / SLOTS_PER_SECTION).map(|_| Mutex::new(Section::new())).collect();
-        RecentChanges { sections, has_invalidations: AtomicBool::new(false) }
+        RecentChanges::new(true)
     }
 }
 

@@ -198,7 +198,7 @@ impl<R: Send + 'static> Segments<R> {
         &mut self.own(index / SEGMENT)[index % SEGMENT]
     }
 
-    /// A segment, to change it.
+    /// A segment that may be changed. A shared one is copied first.
     #[inline]
     fn own(&mut self, number: usize) -> &mut Segment<R> {
         if self.is_shared.get(number) == Some(&true) {
