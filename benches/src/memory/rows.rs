@@ -48,7 +48,7 @@ const FEED_LIMIT: Duration = Duration::from_secs(60);
 const LEARNING_BYTES: u64 = 16 << 20;
 
 /// With this percentage of its used memory as `maxmemory`, a node is short of memory, but evicts nothing.
-const SHORT_LIMIT_PERCENT: u64 = 118;
+const SHORT_LIMIT_PERCENT: u64 = 112;
 
 /// The time for which requests are timed before memory becomes short.
 const TIMED: Duration = Duration::from_secs(1);
