@@ -140,7 +140,7 @@ impl LoweredLimit {
 
 /// Redis' defaults (redis.conf), except for compaction, which Redis leaves off.
 mod defaults {
-    pub(super) const WASTE_IGNORED: u64 = 8 << 20;
+    pub(super) const WASTE_IGNORED: u64 = 16 << 20;
     pub(super) const WASTE_PERCENT: u64 = 6;
     pub(super) const MAXCLIENTS: usize = 10_000;
     pub(super) const TCP_KEEPALIVE_SECONDS: u64 = 300;

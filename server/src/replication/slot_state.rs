@@ -36,7 +36,7 @@ pub(super) struct SlotState {
     /// The slot's latest effect in the backlog.
     pub(super) last_effect: Address,
     /// The replicas on other nodes, if this node owns the slot.
-    pub(super) replicas: SmallVec<Replica, 2>,
+    pub(super) replicas: Vec<Replica>,
     /// The replicas that answer the slot's reads, if this node owns it.
     pub(super) readers: Option<Box<SlotReaders>>,
     /// The cluster can promote this node's replica.
@@ -325,6 +325,8 @@ impl SlotState {
         let (peer, generation) = (Arc::clone(peer), peer.outbox.generation());
         let number = peer.number;
         let stage = Stage::SyncRequested;
+        // There are thousands of these lists, so none gets spare room.
+        self.replicas.reserve_exact(1);
         self.replicas.push(Replica {
             peer,
             in_sync,

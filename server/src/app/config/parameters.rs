@@ -47,7 +47,7 @@ pub(super) static PARAMETERS: &[Setting] = &[
     of_data("lfu-log-factor", "NUMBER", "10", "With a higher factor, an LFU counter needs more hits to rise"),
     of_data("lfu-decay-time", "MINUTES", "1", "The idle time in which an LFU counter falls by one; 0 for never"),
     of_data("activedefrag", "BOOL", "yes", "Compact memory when much more is resident than in use"),
-    of_data("active-defrag-ignore-bytes", "SIZE", "8mb", "The wasted memory that needs no compaction"),
+    of_data("active-defrag-ignore-bytes", "SIZE", "16mb", "The wasted memory that needs no compaction"),
     of_data("active-defrag-threshold-lower", "PERCENT", "6", "The share of wasted memory that needs no compaction"),
     of_data("hash-max-listpack-entries", "COUNT", "512", "The most fields of a compact hash"),
     of_data("hash-max-listpack-value", "SIZE", "64", "The longest field or value of a compact hash"),
