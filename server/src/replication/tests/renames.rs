@@ -68,13 +68,13 @@ fn a_replica_makes_a_copy_itself_before_it_changes_the_source() {
         owner.execute(0, &[b"copy", b"{a}1", b"{a}2"]);
         owner.execute_all(
             0,
-            &[&[b"copy", b"{a}1", b"{c}1"], &[b"hset", b"{a}1", b"new", b"v"], &[b"hdel", b"{c}1", b"0"]],
+            &[&[b"copy", b"{a}1", b"{c}1"], &[b"hset", b"{a}1", b"new", b"v"], &[b"hset", b"{c}1", b"own", b"v"]],
         );
         assert!(queued(&owner) < NAMES_ONLY && !owner.store.has_lent());
         owner.execute_all(0, &[&[b"hset", b"{a}1", b"newer", b"v"], &[b"copy", b"{a}1", b"{c}2"]]);
         cluster.settle(&slots()).await;
         let lengths = [b"{a}1", b"{a}2", b"{b}1", b"{c}1", b"{c}2"].map(|name| fields(&replica, name));
-        assert_eq!((lengths, full_syncs(&owner)), ([302, 300, 300, 299, 302].map(Some), synced));
+        assert_eq!((lengths, full_syncs(&owner)), ([302, 300, 300, 301, 302].map(Some), synced));
     });
 }
 
