@@ -83,14 +83,11 @@ fn by_default_rows_displace_no_session_and_a_node_says_when_they_have_no_room() 
     for number in 0..1_000 {
         assert_eq!(client.command(&format!("SET page:{number} {value} EX 3600")), Reply::ok());
     }
-    let mut jobs =
-        (0..1_000).take_while(|job| client.command(&format!("SET job:{job} {value}")) == Reply::ok()).count();
+    let jobs = (0..1_000).take_while(|job| client.command(&format!("SET job:{job} {value}")) == Reply::ok()).count();
     assert!((300..1_000).contains(&jobs), "{jobs}");
-    // Freed buffers can leave room for a row, so smaller jobs fill the rest.
+    // Even a full share of keys leaves a few megabytes for rows, until the limit is lowered.
+    assert_eq!(client.command("CONFIG SET maxmemory 54mb"), Reply::ok());
     let is_reported = |row: usize| {
-        while client.command(&format!("SET job:{jobs} {}", &value[..1_000])) == Reply::ok() {
-            jobs += 1;
-        }
         assert_eq!(client.command(&format!("STRLEN row:{row}")), Reply::Integer(50_000));
         server.process().output().contains(NO_ROOM)
     };

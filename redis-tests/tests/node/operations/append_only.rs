@@ -53,7 +53,10 @@ fn all_data_survives_kills_before_and_after_a_compaction() {
         (false, "SELECT 3; FLUSHDB; SET only 1; SELECT 0; XADD stream:large * new entry; HINCRBY hash:large new 5"),
         (false, "SWAPDB 2 3; APPEND long more"),
         (false, "COPY big second; APPEND big x; COPY list:large list:second; LPOP list:large"),
-        (false, "COPY big big DB 4; SELECT 4; EVAL redis.call('copy','big','kept','db',5);redis.call('flushdb') 0"),
+        (
+            false,
+            "COPY big big DB 4; SELECT 4; EVAL redis.call('copy','big','kept','db',5);redis.call('flushdb') 0; SELECT 0",
+        ),
     ] {
         let mut client = node.connect();
         if compacts {
@@ -211,8 +214,8 @@ fn a_restart_of_a_nearly_full_node_evicts_nothing() {
     let (data, args) = (TempDir::new().unwrap(), format!("{ALWAYS} --maxmemory 64mb"));
     let (node, value) = (start(data.path(), &args), "v".repeat(2000));
     let (mut client, mut keys) = (node.connect(), 0);
-    // Eviction starts 9 % below the limit, at 58.2 MiB.
-    while client.figure("memory", "used_memory") < 56 << 20 {
+    let nearly_full = client.figure("memory", "maxmemory_keys") / 100 * 99;
+    while client.figure("memory", "used_memory_keys") < nearly_full {
         keys += client.run_all((keys..keys + 100).map(|key| format!("SET {key} {value}"))).len();
     }
     drop(node);
