@@ -104,11 +104,14 @@ fn resident_memory_shrinks_after_most_keys_are_deleted() {
 fn assert_shrinks_after_deletes(sizes: (usize, usize)) {
     let mut server = start(None);
     let mut client = server.connect();
-    let empty = server.process().resident_bytes();
+    // The node unmaps most of its code soon after its start.
+    let without_code =
+        |server: &mut Forebay| server.process().resident_bytes().saturating_sub(server.process().resident_code_bytes());
+    let empty = without_code(&mut server);
     let load = Load::of(sizes);
     let first_key = load.first_key();
     let keys = load.run(&mut server, LIMIT << 22).writes;
-    let full = server.process().resident_bytes();
+    let full = without_code(&mut server);
     for first in (first_key..first_key + keys).step_by(BATCH) {
         let gone: Vec<_> = (first..first + BATCH).filter(|n| n % 16 != 0).map(|n| encode(&["DEL", &key(n)])).collect();
         exchange(&mut client, &gone);
@@ -116,8 +119,10 @@ fn assert_shrinks_after_deletes(sizes: (usize, usize)) {
     // At least half of the memory that the keys took must be returned. The memory without keys is
     // measured, because it depends on the machine.
     let goal = empty + (full - empty) / 2;
-    let came_down = eventually(TIMEOUT, || server.process().resident_bytes() <= goal);
-    let (moved, resident) = (info(&mut client, "stats", "active_defrag_hits"), server.process().resident_bytes());
+    let came_down = eventually(TIMEOUT, || {
+        without_code(&mut server) <= goal && info(&mut client, "stats", "active_defrag_hits") > 0
+    });
+    let (moved, resident) = (info(&mut client, "stats", "active_defrag_hits"), without_code(&mut server));
     println!(
         "a sixteenth of {keys} keys is left: resident memory fell from {full} to {resident} bytes, {empty} without keys; {moved} blocks were moved"
     );
