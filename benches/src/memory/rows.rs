@@ -47,7 +47,7 @@ const FEED_LIMIT: Duration = Duration::from_secs(60);
 /// The table from which a node learns a dictionary is made for a cache of this size.
 const LEARNING_BYTES: u64 = 16 << 20;
 
-/// With this percentage of its used memory as `maxmemory`, a node is short of memory, but evicts nothing.
+/// With this percentage of its used memory as `maxmemory`, a node is short of memory, but evicts little.
 const SHORT_LIMIT_PERCENT: u64 = 112;
 
 /// The time for which requests are timed before memory becomes short.
@@ -111,7 +111,9 @@ pub(super) fn time_learning(tables: &[Table]) -> Result<(), Failure> {
         node.read(0..rows.count)?;
         pause(2 * TIMED)?;
         let before = node.time_until_dictionary(TIMED);
-        let limit = node.client.figure("memory", "used_memory") / 100 * SHORT_LIMIT_PERCENT;
+        // The fence shrinks with the limit.
+        let used = node.client.figure("memory", "used_memory") - node.client.figure("forebay", "fence_bytes");
+        let limit = used / 100 * SHORT_LIMIT_PERCENT;
         node.set("maxmemory", limit)?;
         let began = Instant::now();
         let meanwhile = node.time_until_dictionary(10 * TIMED);
