@@ -262,6 +262,26 @@ fn migrations_and_inserts_that_change_no_cached_row_keep_it() {
 }
 
 #[test]
+fn a_harmless_migration_during_a_check_is_not_taken_for_a_brief_partition() {
+    let schema = "CREATE TABLE events (id int PRIMARY KEY, v int) PARTITION BY RANGE (id);
+                  CREATE TABLE today PARTITION OF events DEFAULT; INSERT INTO events VALUES (1, 1)";
+    for feed in ["wal", "notify"] {
+        let groups = group("g", "g:{x}", "SELECT v FROM events WHERE id = $1", &format!("{AUTO}\nfeed = '{feed}'"));
+        let mut store = Store::on(schema, &groups, &[]);
+        store.commit("SELECT pg_current_xact_id()");
+        store.get("g:1");
+        // The check that compares the catalog's rows waits for this lock.
+        let mut migration = Psql::open(&store.database.url());
+        migration.run("BEGIN; LOCK pg_subscription_rel").expect("the database answers");
+        store.database.sql("CREATE SCHEMA other");
+        store.database.await_sql("SELECT count(*) FROM pg_locks WHERE NOT granted", "1");
+        migration.run("ALTER TABLE events ALTER v SET STATISTICS 500; COMMIT").expect("the database answers");
+        store.commit("SELECT pg_current_xact_id()");
+        assert_eq!(store.client.command("DBSIZE"), Reply::Integer(1), "{feed}");
+    }
+}
+
+#[test]
 fn a_group_that_commits_keep_emptying_is_reported_with_its_table_and_the_fix() {
     let mut store = Store::on(FILMS, &(actors() + &cast()), &[]);
     store.get("cast:1");

@@ -13,7 +13,7 @@ const ROWS: &str =
     "SELECT string_agg(reltuples::text, ' ' ORDER BY oid) FROM pg_catalog.pg_class WHERE oid = ANY ($1::int8[]::oid[])";
 
 /// The signs of changes of the partitioned tables.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Parents {
     analysed_at: Vec<u8>,
     /// The tables' estimated rows, which `ANALYZE` changes.

@@ -129,7 +129,7 @@ pub(crate) struct CatalogWatch {
     analysed_at: [Vec<u8>; 4],
     /// The probes that have returned a new one.
     analyses: u64,
-    /// As they were before the last query of [`VERSIONS`].
+    /// As they were before the last query of [`VERSIONS`], which has found the rows of the last check.
     parents: Option<Parents>,
     /// The result of [`VERSIONS`] before its last change. A partition that one check has seen can
     /// be gone before that check's catalog snapshot, and this result then returns.
@@ -391,7 +391,7 @@ impl CatalogWatch {
     }
 
     async fn versions(&mut self, control: &mut PgConnection, before: Option<&Checked>) -> Result<String, SessionError> {
-        let parents = Parents::ask(control, &self.definitions.parents()).await.map_err(session_error)?;
+        let mut parents = self.ask_parents(control).await?;
         let versions = self.ask(control, VERSIONS).await?;
         let is_touched =
             parents.as_ref().zip(self.parents.as_ref()).is_some_and(|(new, old)| new.are_touched_since(old));
@@ -401,8 +401,20 @@ impl CatalogWatch {
                 self.former_versions.clone_from(&before.versions);
             }
         }
+        // An alteration between the two queries shows only in `versions`. The next check would then find a
+        // touched table and no new row. The later signs count only if no row has changed meanwhile.
+        if parents.is_some() && before.is_none_or(|before| before.versions != versions) {
+            let later = self.ask_parents(control).await?;
+            if later != parents && self.ask(control, VERSIONS).await? == versions {
+                parents = later;
+            }
+        }
         self.parents = parents;
         Ok(versions)
+    }
+
+    async fn ask_parents(&self, control: &mut PgConnection) -> Result<Option<Parents>, SessionError> {
+        Parents::ask(control, &self.definitions.parents()).await.map_err(session_error)
     }
 
     async fn others(&mut self, control: &mut PgConnection) -> Result<String, SessionError> {
