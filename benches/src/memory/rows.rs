@@ -47,8 +47,9 @@ const FEED_LIMIT: Duration = Duration::from_secs(60);
 /// The table from which a node learns a dictionary is made for a cache of this size.
 const LEARNING_BYTES: u64 = 16 << 20;
 
-/// With this percentage of its used memory as `maxmemory`, a node is short of memory, but evicts little.
-const SHORT_LIMIT_PERCENT: u64 = 112;
+/// That node's `maxmemory`. With this percentage in use, it is short of memory, but evicts nothing.
+const LEARNING_LIMIT: u64 = 128 << 20;
+const SHORT_PERCENT: u64 = 85;
 
 /// The time for which requests are timed before memory becomes short.
 const TIMED: Duration = Duration::from_secs(1);
@@ -108,13 +109,15 @@ pub(super) fn time_learning(tables: &[Table]) -> Result<(), Failure> {
     for table in tables {
         let rows = Rows::create(*table, LEARNING_BYTES)?;
         let mut node = Cache::forebay(&rows, "learning")?;
+        node.set("maxmemory", LEARNING_LIMIT)?;
         node.read(0..rows.count)?;
         pause(2 * TIMED)?;
         let before = node.time_until_dictionary(TIMED);
-        // The fence shrinks with the limit.
-        let used = node.client.figure("memory", "used_memory") - node.client.figure("forebay", "fence_bytes");
-        let limit = used / 100 * SHORT_LIMIT_PERCENT;
-        node.set("maxmemory", limit)?;
+        let missing =
+            (LEARNING_LIMIT / 100 * SHORT_PERCENT).saturating_sub(node.client.figure("memory", "used_memory"));
+        for piece in 0..missing >> 20 {
+            node.call(vec!["SET".to_owned(), format!("ballast:{piece}"), "x".repeat(1 << 20)])?;
+        }
         let began = Instant::now();
         let meanwhile = node.time_until_dictionary(10 * TIMED);
         let has_learned = node.client.figure("memory", "compression_dictionaries") > 0;
