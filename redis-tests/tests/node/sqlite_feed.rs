@@ -157,7 +157,7 @@ fn objects_stay_small_after_a_kill_and_can_be_removed() {
 #[test]
 fn a_read_only_file_is_followed_once_it_has_the_sql_of_check() {
     let shop = Shop { parameters: "?mode=ro", ..Shop::new() };
-    let checked = shop.run(&["check", "--tables", "all", "--feed", "notify"]);
+    let checked = shop.run(&["check", "--sql", "--tables", "all", "--feed", "notify"]);
     assert!(checked.contains("is read-only"), "{checked}");
     let mut options = ForebayOptions::in_front_of(&shop.url(), &groups(&[USER]));
     options.args.push("--feed-down-ttl=200ms".to_owned());

@@ -38,7 +38,7 @@ pub(crate) fn check(url: &str, groups: &str) -> Checked {
     let file = directory.path().join("groups.toml");
     std::fs::write(&file, groups).expect("a file");
     let mut command = forebay_command();
-    let command = command.args(["check", "--origin", url, "--groups"]).arg(&file);
+    let command = command.args(["check", "--sql", "--verbose", "--origin", url, "--groups"]).arg(&file);
     let output = command.output().expect("forebay runs");
     Checked {
         is_right: output.status.success(),

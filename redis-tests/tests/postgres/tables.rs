@@ -220,10 +220,14 @@ fn a_group_in_the_file_takes_precedence_over_a_table_with_the_same_name_or_keys(
 #[test]
 fn check_changes_nothing_and_reports_feeds_and_groups() {
     let database = Database::start(SCHEMA);
-    let checked = succeed(&run(&["check", "--origin", &database.url(), "--tables", "all"]));
-    assert!(checked.contains("come from the write-ahead log"), "{checked}");
+    let check = |flags: &[&str]| run(&[&["check", "--origin", &database.url(), "--tables", "all"], flags].concat());
+    let verdict = succeed(&check(&[]));
+    assert!(verdict.contains("come from the write-ahead log") && verdict.lines().count() <= 5, "{verdict}");
+    database.sql(&format!("BEGIN; {}\nROLLBACK", succeed(&check(&["--sql"]))));
+    let checked = succeed(&check(&["--verbose"]));
     assert!(checked.contains("  group \"stock\": stock:{shop}:{id} as json\n"), "{checked}");
-    let checked = succeed(&run(&["check", "--origin", &as_reader(&database), "--tables", "users"]));
+    let checked =
+        succeed(&run(&["check", "--sql", "--verbose", "--origin", &as_reader(&database), "--tables", "users"]));
     assert!(checked.contains("are seen after 5s") && checked.contains("CREATE PUBLICATION forebay"), "{checked}");
     let made = "SELECT (SELECT count(*) FROM pg_publication) + (SELECT count(*) FROM pg_replication_slots) \
                 + (SELECT count(*) FROM pg_trigger WHERE NOT tgisinternal)";

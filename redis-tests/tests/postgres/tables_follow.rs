@@ -180,7 +180,7 @@ fn nothing_is_served_beside_an_exclusion_without_a_match() {
 
     database.sql(SHOP);
     let check = |args: &[&str]| run(&[&["check", "--origin", &database.url()], args].concat());
-    let (is_right, output) = check(&["--tables", "auth.*"]);
+    let (is_right, output) = check(&["--tables", "auth.*", "--verbose"]);
     assert!(is_right && output.contains("auth.sessions:{id}") && !output.contains("users:"), "{output}");
     for (args, words) in [
         (&["--tables", "all,-users.emai"][..], "did you mean the column email?"),

@@ -54,7 +54,7 @@ pub use command_line::command;
 pub use environment::{UnknownVariables, unknown_variables};
 pub use postgres_port::PostgresPortConfig;
 pub use secret_arguments::mask_secrets;
-pub use task::{ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task};
+pub use task::{ChangeOptions, CheckOutput, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task};
 
 /// The default of `--peer-port`.
 const PEER_PORT: u16 = 8001;

@@ -57,7 +57,7 @@ pub fn main() -> ExitCode {
         Err(ConfigError::Diagnostics(diagnostics)) => return print_diagnostics(&diagnostics, MISUSE),
     };
     let misspelt = variables().misspelt;
-    if !misspelt.is_empty() && matches!(invocation.task, Task::Node | Task::Frontend | Task::Sidecar | Task::Check) {
+    if !misspelt.is_empty() && matches!(invocation.task, Task::Node | Task::Frontend | Task::Sidecar | Task::Check(_)) {
         return print_diagnostics(&misspelt, MISUSE);
     }
     // SAFETY: The process has no other thread yet.
@@ -79,11 +79,12 @@ fn run(invocation: &Invocation, runtime: &Runtime) -> Result<ExitCode, Box<dyn E
     match &invocation.task {
         Task::Node | Task::Frontend => Ok(runtime.block_on(serve(config, runtime.handle()))?),
         Task::Sidecar => Ok(runtime.block_on(sidecar::run(config, runtime.handle()))?),
-        Task::Check => {
+        Task::Check(output) => {
             let findings = runtime.block_on(check::check(config));
-            print(&findings)?;
-            let warnings = variables().others.into_iter().chain(findings.risks).chain(findings.advice);
-            warnings.for_each(|warning| eprintln!("{}", warning.as_warning()));
+            for warning in variables().others.iter().chain(&findings.risks).chain(&findings.advice) {
+                eprintln!("{}", warning.as_warning());
+            }
+            print(&findings.report(*output))?;
             Ok(if findings.diagnostics.is_empty() {
                 ExitCode::SUCCESS
             } else {

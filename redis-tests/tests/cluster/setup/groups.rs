@@ -277,7 +277,7 @@ fn check_tests_the_applied_groups_of_a_data_directory_or_of_other_nodes() {
     let (url, data) = (database.url(), cluster.nodes[0].data().display().to_string());
     let peer = format!("{}:{}", cluster.nodes[1].host(), PORTS.peer);
     let sources = [["--data-dir", &data], ["--join", &peer]];
-    let mut check = |source: &[&str]| cluster.run(&[&["check", "--origin", &url], source].concat());
+    let mut check = |source: &[&str]| cluster.run(&[&["check", "--verbose", "--origin", &url], source].concat());
     for source in sources {
         let printed = check(&source).expect("the groups are right");
         assert!(printed.contains("version 1 of the applied groups") && printed.contains("\"thing\""), "{printed}");

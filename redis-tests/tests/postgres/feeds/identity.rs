@@ -258,7 +258,7 @@ fn all_tools_lead_to_one_script_without_repeats() {
         "SET lock_timeout = '1s';",
         "ALTER TABLE public.children REPLICA IDENTITY FULL;",
     ];
-    let check = |database| forebay(&["check", "--groups", file, keep[0], keep[1]], database);
+    let check = |database| forebay(&["check", "--sql", "--groups", file, keep[0], keep[1]], database);
     for said in [
         check(&store.database),
         store.server.administer(&["groups", "apply", file]).expect("the groups are valid"),

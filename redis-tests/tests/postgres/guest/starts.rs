@@ -139,8 +139,10 @@ fn the_tables_of_an_extension_are_left_out() {
 fn a_slot_outlasts_its_node_only_while_the_database_limits_it() {
     let mut guest =
         Guest::of(Database::start_with(USERS, &[("max_slot_wal_keep_size", "-1")]), "", &["--tables", "all"]);
-    let check =
-        forebay_command().args(["check", "--tables", "all", "--origin", &guest.database.url()]).output().unwrap();
+    let check = forebay_command()
+        .args(["check", "--sql", "--tables", "all", "--origin", &guest.database.url()])
+        .output()
+        .unwrap();
     assert!(check.status.success() && String::from_utf8_lossy(&check.stdout).contains("uses a temporary slot"));
     let (slots, gaps) = ("SELECT temporary FROM pg_replication_slots", guest.figure("feed_wal_gaps"));
     assert_eq!(guest.database.sql(slots), "t");

@@ -55,7 +55,8 @@ pub(crate) fn is_wanted(groups: &[GroupConfig], feed: Feed) -> bool {
 
 /// An error for the log.
 fn briefly(diagnostic: &Diagnostic) -> String {
-    let hint = if diagnostic.hint.len() > LONGEST_HINT { "`forebay check` prints the fix" } else { &diagnostic.hint };
+    let hint =
+        if diagnostic.hint.len() > LONGEST_HINT { "`forebay check --sql` prints the fix" } else { &diagnostic.hint };
     Diagnostic { hint: hint.to_owned(), ..diagnostic.clone() }.as_log_line()
 }
 

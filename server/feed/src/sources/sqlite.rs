@@ -91,6 +91,6 @@ pub(crate) async fn examine(config: &OriginConfig, groups: &[GroupConfig]) -> Re
 }
 
 fn read_only() -> Diagnostic {
-    let hint = "let Forebay write to the file, or run the SQL that `forebay check` prints";
+    let hint = "let Forebay write to the file, or run the SQL that `forebay check --sql` prints";
     Diagnostic::unplaced("feed", "the SQLite file lacks the feed's triggers, and is read-only", hint)
 }

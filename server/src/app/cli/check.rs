@@ -10,7 +10,7 @@ use forebay_advisor::{CheckReport, ServedTables, serve_tables};
 use forebay_cluster::discovery::Seeds;
 use forebay_origin::{DerivedGroups, Diagnostic, GroupConfig, script_of, without_repeated_fixes};
 
-use crate::app::config::{ClusterRole, Config};
+use crate::app::config::{CheckOutput, ClusterRole, Config};
 use crate::app::start::tables;
 use crate::base::certificate::CertificateExpiry;
 use crate::cache::groups::sets::GroupSets;
@@ -39,7 +39,7 @@ pub struct Findings {
 
 /// Reads the files that a node reads at its start, and connects to every database of the origin.
 /// Prepares every group's statements there, and starts the feed `wal` for a moment. Leaves
-/// the databases unchanged. The process's rustls provider must be installed before this is called.
+/// nothing behind. The process's rustls provider must be installed before this is called.
 ///
 /// If the cluster has applied groups, it checks both these and the configured ones.
 pub async fn check(config: &Config) -> Findings {
@@ -178,16 +178,27 @@ fn discovery_diagnostics(config: &Config) -> (Option<Diagnostic>, Option<Diagnos
     }
 }
 
-impl fmt::Display for Findings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.feed_sql)?;
-        let script = script_of(self.diagnostics.iter().chain(&self.advice));
-        if !script.is_empty() {
-            write!(f, "-- Forebay does not run this script; the warnings and errors explain it\n{script}")?;
-        }
-        if !self.diagnostics.is_empty() {
-            return Ok(());
-        }
+impl Findings {
+    /// The text for standard output. With only the SQL, it is a script for psql.
+    pub fn report(&self, output: CheckOutput) -> impl fmt::Display {
+        fmt::from_fn(move |f| {
+            let fixes = script_of(self.diagnostics.iter().chain(&self.advice));
+            if output.has_sql {
+                f.write_str(&self.feed_sql)?;
+                if !fixes.is_empty() {
+                    write!(f, "-- Forebay does not run this script; the warnings and errors explain it\n{fixes}")?;
+                }
+            } else if !fixes.is_empty() {
+                writeln!(f, "  --sql prints a script with the fixes, and the SQL that a node would run")?;
+            } else if !self.feed_sql.is_empty() {
+                writeln!(f, "  --sql prints the SQL that a node would run")?;
+            }
+            let has_verdict = self.diagnostics.is_empty() && (output.has_groups || !output.has_sql);
+            if has_verdict { self.write_verdict(f, output) } else { Ok(()) }
+        })
+    }
+
+    fn write_verdict(&self, f: &mut fmt::Formatter<'_>, output: CheckOutput) -> fmt::Result {
         if !self.has_origin {
             return writeln!(f, "ok: no origin is configured, so this is a plain cache");
         }
@@ -195,6 +206,17 @@ impl fmt::Display for Findings {
             writeln!(f, "  the nodes use version {version} of the applied groups, instead of their configured ones")?;
         }
         self.following.iter().try_for_each(|sentence| writeln!(f, "  {sentence}"))?;
+        if output.has_groups {
+            self.write_groups(f)?;
+        } else if !self.groups.is_empty() {
+            writeln!(f, "  --verbose lists each group with its key and its rules")?;
+        }
+        let count = self.groups.len();
+        let groups = if count == 1 { "group is" } else { "groups are" };
+        writeln!(f, "ok: the origin answers, and {count} {groups} prepared")
+    }
+
+    fn write_groups(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for group in &self.groups {
             writeln!(f, "  group \"{}\": {} as {}", group.name, group.key, group.as_.as_str())?;
             for sentence in self.derived.get(&group.name).iter().flat_map(|derived| &derived.sentences) {
@@ -208,9 +230,7 @@ impl fmt::Display for Findings {
                  --tables-read-only=false allows them, and `hiding_writes` in INFO forebay counts them"
             )?;
         }
-        let count = self.groups.len();
-        let groups = if count == 1 { "group is" } else { "groups are" };
-        writeln!(f, "ok: the origin answers, and {count} {groups} prepared")
+        Ok(())
     }
 }
 

@@ -96,7 +96,7 @@ pub(super) fn read_secrets(reader: &mut SettingsReader<'_>) -> Option<ClusterSec
 
 /// Refuses a member of a cluster that would not admit the other members.
 pub(super) fn refuse_member_without_proof(reader: &mut SettingsReader<'_>, config: &Config) {
-    let is_node = matches!(reader.command_line.task, Task::Node | Task::Check);
+    let is_node = matches!(reader.command_line.task, Task::Node | Task::Check(_));
     let Some(member) = config.role.member().filter(|_| is_node) else { return };
     if config.cluster_secrets.is_some() || config.peer_tls.is_some() || config.insecure {
         return;

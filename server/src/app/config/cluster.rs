@@ -51,11 +51,11 @@ pub struct ClusterConfig {
     /// `None`: the system's DNS server.
     pub dns_server: Option<SocketAddr>,
     pub bootstrap_expect: usize,
-    /// Replicas of each entry, the owner's included.
+    /// The copies of each entry, including the owner's.
     pub copies: u8,
     /// How a new cluster places its slots.
     pub placement: Placement,
-    /// Replicas that must have a write before it is acknowledged, the owner's included.
+    /// The copies that must have a write before it is acknowledged, including the owner's.
     pub min_acks: MinAcks,
     /// The silence after which a node is declared down.
     pub node_timeout: Duration,
@@ -82,7 +82,7 @@ impl ClusterRole {
             | Task::Backup(_)
             | Task::Completions(_)
             | Task::Manual(_) => ClusterRole::Alone,
-            Task::Node | Task::Check | Task::Demo(_) => {
+            Task::Node | Task::Check(_) | Task::Demo(_) => {
                 ClusterConfig::read(reader).map_or(ClusterRole::Alone, ClusterRole::Member)
             }
         }
@@ -157,7 +157,7 @@ impl ClusterConfig {
             reader.refuse("bootstrap-expect", BadValue::new("the node needs the address of another one", hint));
         }
         // The demo is not checked: the settings in its environment can be those of a node.
-        if peer_port.is_none() && has_seeds && matches!(reader.command_line.task, Task::Node | Task::Check) {
+        if peer_port.is_none() && has_seeds && matches!(reader.command_line.task, Task::Node | Task::Check(_)) {
             let setting = if config.join.is_empty() { "discover" } else { "join" };
             reader.refuse(
                 setting,

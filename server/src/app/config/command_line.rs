@@ -14,7 +14,7 @@ use forebay_migrate::command_line::{
 
 use super::setting::Setting;
 use super::table::{CONFIG_FILE, settings};
-use super::{ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task, help};
+use super::{ChangeOptions, CheckOutput, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task, help};
 
 /// The argument of `forebay cluster` that names a node.
 const NODE: &str = "member";
@@ -39,6 +39,9 @@ const VERSION: &str = "groups-version";
 const WORKLOAD: &str = "workload";
 const TOP: &str = "top";
 const SQL: &str = "sql";
+
+/// A flag of `forebay check`, beside [`SQL`].
+const VERBOSE: &str = "verbose";
 
 /// The arguments of `forebay completions` and `forebay manual`.
 const SHELL: &str = "shell";
@@ -92,7 +95,7 @@ fn task(name: &str, matches: &ArgMatches) -> Task {
         return Task::Backup(options);
     }
     match name {
-        "check" => Task::Check,
+        "check" => Task::Check(CheckOutput { has_sql: matches.get_flag(SQL), has_groups: matches.get_flag(VERBOSE) }),
         "frontend" => Task::Frontend,
         "sidecar" => Task::Sidecar,
         "queries" => Task::Cluster(ClusterAction::ListQueries { shows_all: matches.get_flag(ALL) }),
@@ -164,8 +167,6 @@ pub fn command() -> Command {
         "Run a stateless frontend of a cluster: it serves RESP and HTTP like a node, but has no data and no vote; \
          needs --join or --discover",
     );
-    let check = Command::new("check")
-        .about("Connect to the origin, prepare every group's SQL, and report all errors; changes nothing");
     let binary = Command::new("forebay")
         .about("A Redis-wire-compatible, read-through cache in front of Postgres")
         .version(env!("CARGO_PKG_VERSION"))
@@ -174,7 +175,7 @@ pub fn command() -> Command {
         .subcommand(node.args(arguments()))
         .subcommand(frontend.args(frontend_arguments()))
         .subcommand(sidecar())
-        .subcommand(migration::with_assessment(check.args(arguments())))
+        .subcommand(migration::with_assessment(check().args(arguments())))
         .subcommand(demo().args(arguments()))
         .subcommand(cluster())
         .subcommand(queries())
@@ -191,6 +192,16 @@ pub fn command() -> Command {
              (http_port).\nA flag overrides the environment, and the environment overrides the file.",
         );
     help::with_examples(binary)
+}
+
+fn check() -> Command {
+    Command::new("check")
+        .about(
+            "Connect to the origin, prepare every group's SQL, and report all errors; to try the feed wal, it creates a \
+             temporary replication slot, but it leaves nothing behind",
+        )
+        .arg(Arg::new(SQL).long(SQL).action(ArgAction::SetTrue).help("Print the SQL for the feeds, and the fixes"))
+        .arg(Arg::new(VERBOSE).long(VERBOSE).action(ArgAction::SetTrue).help("List each group with its rules"))
 }
 
 fn sidecar() -> Command {

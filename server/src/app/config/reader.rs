@@ -191,7 +191,7 @@ impl SettingsReader<'_> {
         })?;
         let lines: Vec<String> = secret_lines(&text).map(str::to_owned).collect();
         let is_trimmed = lines.iter().any(|value| text.lines().all(|line| line != value));
-        if is_trimmed && self.command_line.task == Task::Check {
+        if is_trimmed && matches!(self.command_line.task, Task::Check(_)) {
             let problem = format!("{path} has white space around its value, which is not part of the value");
             let hint = "remove it, and make sure that clients and other nodes use the value without it";
             self.ignored.push(Diagnostic::unplaced(format!("{}-file", secret.flag()), problem, hint));

@@ -37,7 +37,7 @@ pub enum Task {
     Node,
     Frontend,
     Sidecar,
-    Check,
+    Check(CheckOutput),
     Demo(DemoOptions),
     Cluster(ClusterAction),
     Groups(GroupsAction),
@@ -47,6 +47,13 @@ pub enum Task {
     Completions(Shell),
     /// Writes man pages into this directory.
     Manual(PathBuf),
+}
+
+/// The parts that `forebay check` prints on request.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CheckOutput {
+    pub has_sql: bool,
+    pub has_groups: bool,
 }
 
 /// An action of `forebay feed` on the objects that change feeds have created in the database.
@@ -183,7 +190,7 @@ impl Task {
             Task::Backup(_) if SETTINGS_OF_CLIENT_PORT.contains(&setting.name) => true,
             Task::Cluster(_) | Task::Groups(_) | Task::Backup(_) => setting.is_of_commands(),
             Task::Frontend => setting.is_of_servers() && setting.not_for_frontends.is_none(),
-            Task::Node | Task::Check | Task::Demo(_) => setting.is_of_servers(),
+            Task::Node | Task::Check(_) | Task::Demo(_) => setting.is_of_servers(),
         }
     }
 
@@ -204,6 +211,6 @@ impl Task {
 
     /// True if the task reads the groups of the configuration.
     pub(super) fn has_groups(&self) -> bool {
-        matches!(self, Task::Node | Task::Check | Task::Demo(_))
+        matches!(self, Task::Node | Task::Check(_) | Task::Demo(_))
     }
 }

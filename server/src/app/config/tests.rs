@@ -362,7 +362,10 @@ fn groups_are_suggested_for_all_tables_unless_some_are_named() {
 fn each_subcommand_is_a_task_with_its_own_defaults() {
     assert_eq!(read(&[], &[]).expect("a valid configuration").task, Task::Node);
     assert_eq!(read(&["node", "--port", "1"], &[]).expect("a valid configuration").config.listeners.port, 1);
-    assert_eq!(read(&["check"], &[("FOREBAY_PORT", "1")]).expect("a valid configuration").task, Task::Check);
+    assert_eq!(
+        read(&["check"], &[("FOREBAY_PORT", "1")]).expect("a valid configuration").task,
+        Task::Check(CheckOutput::default())
+    );
     let demo = read(&["demo", "--seconds", "3", "--load"], &[]).expect("a valid configuration");
     assert_eq!(demo.task, Task::Demo(DemoOptions { seconds: Some(3), load: true }));
     assert_eq!((demo.config.identity.data_dir, demo.config.log.level), (None, tracing::Level::WARN));

@@ -295,7 +295,7 @@ fn lines_of(following: &Following) -> Vec<(bool, String)> {
     }
     // The SQL of triggers has many lines.
     let brief = |reason: String| match reason.split_once('\n') {
-        Some((first, _)) => format!("{first} the SQL that `forebay check` prints"),
+        Some((first, _)) => format!("{first} the SQL that `forebay check --sql` prints"),
         None => reason,
     };
     std::iter::once((true, following.to_string())).chain(following.reasons().map(|it| (false, brief(it)))).collect()

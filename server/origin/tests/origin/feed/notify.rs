@@ -79,7 +79,10 @@ async fn a_user_who_may_not_create_triggers_gets_the_sql_for_them() {
     let origin = shop::origin(weak.clone(), groups.clone()).await;
     let mut feed = forebay_feed::follow(&origin, Feed::Notify, FeedConfig { ..config(1, None) }).unwrap();
     wait_until("the fault is reported", &feed, |status| {
-        status.diagnostics.iter().any(|diagnostic| diagnostic.hint.contains("the SQL that `forebay check` prints"))
+        status
+            .diagnostics
+            .iter()
+            .any(|diagnostic| diagnostic.hint.contains("the SQL that `forebay check --sql` prints"))
     })
     .await;
     let sql = forebay_feed::examine(&weak, &groups).await.unwrap().sql;

@@ -199,7 +199,7 @@ impl Installer<'_> {
             Diagnostic::unplaced(
                 "feed",
                 problem,
-                "let the owner of the tables, or a superuser, run the SQL that `forebay check` prints",
+                "let the owner of the tables, or a superuser, run the SQL that `forebay check --sql` prints",
             )
         };
         by_problem.into_iter().map(describe).collect()
