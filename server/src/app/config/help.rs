@@ -1,6 +1,6 @@
 //! The examples in the help, and the short help of `-h`, which fits on a screen.
 
-use clap::{Arg, Command};
+use clap::{Arg, ArgAction, Command};
 
 use super::command_line::command;
 
@@ -21,19 +21,33 @@ const GROUPS: (&str, &str) = ("groups", "A file with key patterns and their quer
 const PORT: (&str, &str) = ("port", "The port for Redis clients [default: 6379]");
 const PORT_OFFSET: (&str, &str) = ("port-offset", "Move all ports by this number");
 const JOIN: (&str, &str) = ("join", "A node of the cluster");
-const MAXMEMORY: (&str, &str) = ("maxmemory", "The memory limit, such as 2gb");
 const NODE: (&str, &str) = ("node", "Any node [default: this machine's]");
 const CONFIG: (&str, &str) = ("config", "A TOML file with settings");
+
+/// The settings that most teams need. The manual's page of settings begins with them, too.
+pub(super) const MAIN_SETTINGS: &[(&str, &str)] = &[
+    ORIGIN,
+    TABLES,
+    GROUPS,
+    POSTGRES_PORT,
+    ("queries", "Cache the SQL queries of sidecars"),
+    ("preset", "single-server: behave as one Redis server"),
+    ("maxmemory", "The memory limit, such as 2gb"),
+    ("bind", "The address to listen on [default: localhost]"),
+    ("requirepass", "The password of clients"),
+    ("cluster-secret", "The secret that all nodes share"),
+    JOIN,
+    ("bootstrap-expect", "The number of nodes that form a new cluster"),
+];
 
 const BINARY: Page = Page {
     command: "forebay",
     summary: None,
     examples: &[
-        "forebay demo                                      # needs no database",
         "forebay --origin postgres://db/shop --tables all  # then: GET users:42",
         "forebay --origin postgres://db/shop --postgres-port 7432",
     ],
-    settings: &[ORIGIN, POSTGRES_PORT, TABLES, GROUPS, MAXMEMORY, PORT, JOIN],
+    settings: MAIN_SETTINGS,
 };
 
 const PAGES: &[Page] = &[
@@ -41,7 +55,7 @@ const PAGES: &[Page] = &[
     Page { command: "node", ..BINARY },
     Page {
         command: "frontend",
-        summary: Some("Run a stateless frontend of a cluster"),
+        summary: None,
         examples: &["forebay frontend --join 127.0.0.1:8001 --port-offset 100"],
         settings: &[JOIN, ("discover", "A source of nodes, such as dns:NAME"), PORT, PORT_OFFSET, CONFIG],
     },
@@ -61,7 +75,7 @@ const PAGES: &[Page] = &[
         summary: Some("Check the settings and queries against the database"),
         examples: &[
             "forebay check --origin postgres://db/shop --tables all",
-            "forebay check --config forebay.toml",
+            "forebay check --config forebay.toml --sql",
             "forebay check --from redis://old:6379",
         ],
         settings: &[ORIGIN, TABLES, GROUPS, CONFIG],
@@ -134,7 +148,13 @@ pub(super) fn with_examples(command: Command) -> Command {
 
 /// The command line as `-h` describes it.
 pub(super) fn short() -> Command {
-    shorten(command(), &BINARY).override_usage("forebay [COMMAND] [OPTIONS]").disable_help_subcommand(true)
+    let help = Arg::new("help").short('h').long("help").action(ArgAction::HelpShort).global(true).hide(true);
+    shorten(command(), &BINARY)
+        .help_template("{before-help}{about}\n{usage-heading} forebay [COMMAND] [OPTIONS]\n\n{all-args}{after-help}")
+        .disable_help_subcommand(true)
+        .disable_version_flag(true)
+        .disable_help_flag(true)
+        .arg(help)
 }
 
 fn shorten(mut command: Command, parent: &Page) -> Command {

@@ -4,14 +4,24 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use super::help::MAIN_SETTINGS;
 use super::setting::{Setting, Topic};
 use super::table::{CONFIG_FILE, settings};
 
-/// The text of the page before the tables.
 const HEAD: &str = r#"<!-- Generated from the table of settings. To change it, edit server/src/app/config/table.rs, and run
      FOREBAY_WRITE_DOCS=1 make test ONLY=settings_page -->
 
 # Settings
+
+Most teams need only these settings. `forebay -h` lists them, and `forebay --help` lists all.
+
+| flag | meaning |
+|---|---|
+"#;
+
+/// The text between the main settings and the tables of all settings.
+const RULES: &str = r#"
+## Flags, variables and the file
 
 Each setting has three names: a flag, an environment variable, and a key in the configuration file. These three lines mean
 the same:
@@ -31,13 +41,13 @@ A flag overrides the variable, the variable overrides the file, and the file ove
 | a time: `us`, `ms`, `s`, `m`, `h`, `d` | `--grace 1m30s` | `FOREBAY_GRACE=1m30s` | `grace = "1m30s"` |
 | a size: bytes, `kb`, `mb`, `gb` | `--maxmemory 2gb` | `FOREBAY_MAXMEMORY=2gb` | `maxmemory = "2gb"` |
 
-- `forebay check` takes the same settings as a node, and reports all errors at once, without starting a node.
+- `forebay check` takes the same settings as a node, and reports all errors at once, without starting a node. With `--sql`, it
+  prints the SQL that a node would run. With `--verbose`, it lists the groups and their rules.
 - An unknown flag or key is an error. So is a `FOREBAY_` variable that resembles a setting; other unknown ones cause a warning.
 - An empty variable counts as unset.
 - Each parameter of `CONFIG SET` that has an effect is a setting of the same name. Those under [Tuning](#tuning) have
   Redis' units, so their times are plain numbers.
-- `-h` shows examples and the main settings, and `--help` shows all. `forebay completions bash` prints shell completions
-  (also for `zsh` and `fish`), and `forebay manual DIR` writes man pages.
+- `forebay completions bash` prints shell completions (also for `zsh` and `fish`), and `forebay manual DIR` writes man pages.
 - Each secret has a second setting that names a file with its value, such as `FOREBAY_REQUIREPASS_FILE`. The file is read
   at the start, without blank lines and the white space around the value.
   Only the database's password is [read again](hosted-postgres.md#passwords) for each connection.
@@ -62,6 +72,12 @@ const TOPICS: [Topic; 9] = [
 
 fn page() -> String {
     let mut page = HEAD.to_owned();
+    for (name, meaning) in MAIN_SETTINGS {
+        let setting = settings().find(|setting| setting.name == *name).expect("a setting");
+        let (flag, anchor) = (setting.flag(), setting.topic.heading().to_lowercase().replace(' ', "-"));
+        page += &format!("| [`{flag}`](#{anchor}) | {meaning} |\n");
+    }
+    page += RULES;
     for topic in TOPICS {
         let heading = topic.heading();
         page += &format!("\n## {heading}\n\n| flag | variable | key | default | meaning |\n|---|---|---|---|---|\n");
