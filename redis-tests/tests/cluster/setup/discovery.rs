@@ -19,6 +19,9 @@ fn a_cluster_forms_and_a_new_node_joins_by_dns_addresses() {
     cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     cluster.assert_serves();
+    for node in &cluster.nodes {
+        node.await_words(&["is ready, as a node of a cluster"]);
+    }
 
     let fourth = prepare_node(&mut cluster, &dns, NAME);
     dns.add_address(NAME, cluster.nodes[fourth].host());

@@ -9,7 +9,7 @@ use forebay_origin::{Feed, Group, Shape};
 use tracing::{info, warn};
 
 use super::app::Ports;
-use crate::app::config::Config;
+use crate::app::config::{ClusterRole, Config};
 use crate::core::identity::Preset;
 use crate::node::Node;
 use crate::observe::inspect::overview::lack_of_groups;
@@ -17,9 +17,9 @@ use crate::observe::inspect::overview::lack_of_groups;
 /// The interval of the checks for readiness. A lease or a feed begins without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// The longest wait for the first attempt of the feeds. A new replication slot waits for all open
-/// transactions, but the node serves meanwhile.
-const FEED_WAIT: Duration = Duration::from_secs(3);
+/// The longest wait for the first attempt of the feeds, and for the nodes of `--bootstrap-expect`. A new
+/// replication slot waits for all open transactions, but the node serves meanwhile.
+const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 /// The most names in one line. A database can have thousands of tables.
 const NAMES_SHOWN: usize = 8;
@@ -30,7 +30,8 @@ pub(crate) async fn log_when_ready(node: &Node, config: &Config, ports: Ports) {
     let is_starting = |feed| feed_state(node, feed) == Some(FeedState::Starting);
     let have_tried =
         || !node.cache.served_groups().is_some_and(|it| it.iter().filter_map(Group::change_feed).any(is_starting));
-    let _late = tokio::time::timeout(FEED_WAIT, until(have_tried)).await;
+    let have_joined = || node.topology.load().nodes().len() >= expected_nodes(config);
+    let _late = tokio::time::timeout(LONGEST_WAIT, until(|| have_tried() && have_joined())).await;
     let served = node.cache.served_groups();
     let groups: Vec<&Group> = served.iter().flat_map(|groups| groups.iter()).collect();
 
@@ -58,8 +59,10 @@ struct Summary<'s> {
 
 impl Summary<'_> {
     fn role(&self) -> String {
+        let expected = expected_nodes(self.config);
         match self.node.topology.load().nodes().len() {
             nodes if self.node.is_frontend() => format!("a frontend of a cluster of {nodes}"),
+            nodes if nodes < expected => format!("a node of a cluster that has {nodes} of {expected} nodes"),
             1 => "a single node".to_owned(),
             nodes => format!("a node of a cluster of {nodes}"),
         }
@@ -143,6 +146,10 @@ impl Summary<'_> {
         let request = self.groups.iter().copied().find_map(sample_read).unwrap_or_else(|| "PING".to_owned());
         format!("redis-cli -h {} -p {}{tls}{password} {request}", self.host(), self.ports.open)
     }
+}
+
+fn expected_nodes(config: &Config) -> usize {
+    if let ClusterRole::Member(cluster) = &config.role { cluster.bootstrap_expect } else { 1 }
 }
 
 async fn until(condition: impl Fn() -> bool) {
