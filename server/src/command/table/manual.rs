@@ -5,29 +5,27 @@ use super::Table;
 use crate::command::call::command::Command;
 use crate::command::call::spec::{Find, Flags, KeySpec, Load, Spec};
 
-/// The beginning of the page, up to the lists of [`cluster_facts`].
+/// The beginning of the page, up to the lists of [`load_facts`].
 const INTRODUCTION: &str = "\
 <!-- Generated from the command table. To change it, edit the table, and run
      FOREBAY_WRITE_DOCS=1 make test ONLY=commands_page -->
 
 # Commands
 
-Any Redis client can call these commands. They behave like those of Redis 7.2, except for the differences in the last
-column. `COMMAND DOCS` returns the same descriptions to clients. Commands with subcommands also have `HELP`, as in
-`CLIENT HELP`.
+Any Redis client can call these commands. Each section lists the commands that behave as in Redis, and then has a table
+of those that differ. The model is Redis 7.2, or the later release that has introduced the command.
+`COMMAND DOCS` describes every command, and commands with subcommands have `HELP`, as in `CLIENT HELP`.
 
 **Syntax.** Words in capitals are typed as they are, and other words stand for values. `[…]` is optional, `|` separates
 alternatives, `<…>` encloses them, and `...` repeats the part before it.
 
-**Loads.** A [group](groups.md) defines keys that are loaded from the database. The column *Loads* says whether a command
-loads such a key if it is not in the cache:
+## Keys of groups
 
-| Loads | The missing key |
-|---|---|
-| yes | is loaded before the command runs |
-| if needed | is loaded if the options depend on its current value, as in `SET key value NX` |
-| no | is not loaded |
+A [group](groups.md) defines keys that are loaded from the database. If such a key is not in the cache, a command loads it
+before it runs, with these exceptions:
+";
 
+const IN_A_CLUSTER: &str = "
 ## In a cluster
 
 At port 6379, a client can send a command to any node, which forwards it to the owner of the key. At port 6380, the node
@@ -92,19 +90,11 @@ const SECTIONS: &[Section] = &[
     Section { title: "Scripting", introduction: "See [scripts and functions](scripts.md).", group: Some("scripting") },
 ];
 
-/// A row of a table.
-struct Row {
-    /// The name with its syntax.
-    command: String,
-    description: String,
-    /// Empty for commands without keys.
-    loads: &'static str,
-    differences: &'static str,
-}
-
 /// The whole page.
 fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
+    page += &load_facts();
+    page += IN_A_CLUSTER;
     page += &cluster_facts();
     for section in SECTIONS {
         page += &section.text();
@@ -112,14 +102,19 @@ fn page() -> String {
     page
 }
 
+fn load_facts() -> String {
+    format!(
+        "
+- These commands load the key only if their options depend on its value, as in `SET key value NX`: {}.
+- These commands never load it: {}.
+",
+        names(|spec| matches!(spec.load, Load::BeforeWhen(_) | Load::AllBeforeWhen(_))),
+        names(|spec| !spec.keys.is_empty() && matches!(spec.load, Load::Never)),
+    )
+}
+
 /// Lists the commands that can run on several nodes, and those that need all their keys on one.
 fn cluster_facts() -> String {
-    let names = |selects: fn(&Spec) -> bool| {
-        let selected = Table::get().public_commands().filter(|command| selects(command.spec));
-        let mut names: Vec<_> = selected.map(|command| command.full_name.to_uppercase()).collect();
-        names.sort();
-        format!("`{}`", names.join("`, `"))
-    };
     format!(
         "
 - The keys of these commands can have different owners, and each owner runs the command for its own keys: {}. At \
@@ -137,6 +132,26 @@ fn cluster_facts() -> String {
     )
 }
 
+fn names(selects: fn(&Spec) -> bool) -> String {
+    listed(commands().into_iter().filter(|command| selects(command.spec)))
+}
+
+fn listed(commands: impl IntoIterator<Item = &'static Command>) -> String {
+    Vec::from_iter(commands.into_iter().map(|command| format!("`{}`", name_of(command)))).join(", ")
+}
+
+/// All commands and subcommands, in alphabetical order.
+fn commands() -> Vec<&'static Command> {
+    let with_subcommands = |command: &'static Command| std::iter::once(command).chain(command.subcommands.iter());
+    let mut commands: Vec<_> = Table::get().public_commands().flat_map(with_subcommands).collect();
+    commands.sort_by_key(|command| name_of(command));
+    commands
+}
+
+fn name_of(command: &Command) -> String {
+    command.full_name.to_uppercase().replace('|', " ")
+}
+
 fn has_several_keys(spec: &Spec) -> bool {
     let is_series = |keys: &KeySpec| !matches!(keys.find, Find::Range { last: 0, .. });
     spec.keys.len() > 1 || spec.keys.iter().any(is_series)
@@ -144,37 +159,22 @@ fn has_several_keys(spec: &Spec) -> bool {
 
 impl Section {
     fn text(&self) -> String {
-        let rows = self.rows();
-        let has_loads = rows.iter().any(|row| !matches!(row.loads, "" | "no"));
-        let has_differences = rows.iter().any(|row| !row.differences.is_empty());
-        let line = |cells: [&str; 4]| {
-            let wanted = [true, true, has_loads, has_differences];
-            let cells = cells.into_iter().zip(wanted).filter(|(_, wanted)| *wanted);
-            cells.map(|(cell, _)| format!("| {cell} ")).collect::<String>() + "|\n"
-        };
-        let mut text = format!("\n## {}\n\n", self.title);
+        let commands = commands().into_iter().filter(|command| self.has(parent_of(command)) && is_listed(command));
+        let (described, as_in_redis): (Vec<_>, Vec<_>) = commands.partition(|command| needs_row(command));
+        let mut text = format!("\n## {}\n", self.title);
         if !self.introduction.is_empty() {
-            text += &format!("{}\n\n", self.introduction);
+            text += &format!("\n{}\n", self.introduction);
         }
-        text += &line(["Command", "Description", "Loads", "Differences from Redis"]);
-        text += &line(["---"; 4]);
-        for row in &rows {
-            text += &line([&row.command, &row.description, row.loads, row.differences]);
+        if !as_in_redis.is_empty() {
+            text += &format!("\nAs in Redis: {}.\n", listed(as_in_redis));
+        }
+        if !described.is_empty() {
+            let has_differences = described.iter().any(|command| !command.spec.differs.is_empty());
+            let (heading, rule) = if has_differences { (" Differences from Redis |", "---|") } else { ("", "") };
+            text += &format!("\n| Command | Description |{heading}\n|---|---|{rule}\n");
+            text.extend(described.into_iter().map(|command| row(command, has_differences)));
         }
         text
-    }
-
-    /// The commands of the section in alphabetical order, each with its subcommands. A command that
-    /// cannot run without a subcommand has no row of its own.
-    fn rows(&self) -> Vec<Row> {
-        let mut commands: Vec<_> = Table::get().public_commands().filter(|command| self.has(command)).collect();
-        commands.sort_by_key(|command| command.full_name);
-        let with_subcommands = commands.into_iter().flat_map(|command| {
-            let mut subcommands: Vec<_> = command.subcommands.iter().collect();
-            subcommands.sort_by_key(|subcommand| subcommand.full_name);
-            std::iter::once(command).chain(subcommands)
-        });
-        with_subcommands.filter(|command| is_listed(command)).map(Row::of).collect()
     }
 
     fn has(&self, command: &Command) -> bool {
@@ -195,32 +195,24 @@ fn is_listed(command: &Command) -> bool {
     !is_help && !matches!(command.spec.run, crate::command::call::spec::Run::Subcommand)
 }
 
-impl Row {
-    fn of(command: &Command) -> Row {
-        let spec = command.spec;
-        let name = command.full_name.to_uppercase().replace('|', " ");
-        // A bar would end the cell, even within code.
-        let syntax = spec.syntax.replace('|', "\\|");
-        let mut description = spec.summary.to_owned();
-        if spec.flags.contains(Flags::PROTECTED) {
-            description += " Needs `--enable-debug-command`.";
-        }
-        if let Some(deprecated) = spec.deprecated {
-            description += &format!(" Deprecated in favour of {}.", deprecated.replaced_by);
-        }
-        let loads = match spec.load {
-            _ if spec.keys.is_empty() => "",
-            Load::Never => "no",
-            Load::OnMiss | Load::Before | Load::AllBefore => "yes",
-            Load::BeforeWhen(_) | Load::AllBeforeWhen(_) => "if needed",
-        };
-        Row {
-            command: format!("`{}`", format!("{name} {syntax}").trim_end()),
-            description,
-            loads,
-            differences: spec.differs,
-        }
-    }
+fn parent_of(command: &Command) -> &'static Command {
+    let name = command.full_name.split('|').next();
+    Table::get().public_commands().find(|parent| Some(parent.full_name) == name).expect("a public command")
+}
+
+/// Redis has the JSON commands only in a module.
+fn needs_row(command: &Command) -> bool {
+    let spec = command.spec;
+    is_own(command) || spec.group == "json" || !spec.differs.is_empty() || spec.flags.contains(Flags::PROTECTED)
+}
+
+fn row(command: &Command, has_differences: bool) -> String {
+    let spec = command.spec;
+    // A bar would end the cell, even within code.
+    let syntax = format!("{} {}", name_of(command), spec.syntax.replace('|', "\\|"));
+    let note = if spec.flags.contains(Flags::PROTECTED) { " Needs `--enable-debug-command`." } else { "" };
+    let differences = if has_differences { format!(" {} |", spec.differs) } else { String::new() };
+    format!("| `{}` | {}{note} |{differences}\n", syntax.trim_end(), spec.summary)
 }
 
 #[test]
