@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use forebay_proto::membership::membership_client::MembershipClient;
+use forebay_tasks::Backoff;
 use openraft::errors::{ClientWriteError, RaftError};
 use serde::{Deserialize, Serialize};
 use tonic::Code;
@@ -88,7 +89,7 @@ impl LocalNode {
         seeds: &[(ClusterId, String)],
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LAST_PAUSE);
         let mut unknown = None;
         let mut attempt = 0;
         loop {
@@ -101,6 +102,7 @@ impl LocalNode {
                 AttemptResult::NotNow(why) => why,
                 AttemptResult::Unknown(why) => unknown.insert(why).clone(),
             };
+            let pause = backoff.advance();
             if Instant::now() + pause >= deadline {
                 return Err(unknown.map_or(ProposeError::NoLeader(why), ProposeError::Unknown));
             }
@@ -108,7 +110,6 @@ impl LocalNode {
                 () = tokio::time::sleep(pause) => {}
                 () = self.closing.cancelled() => return Err(unknown.map_or(ProposeError::NoLeader(why), ProposeError::Unknown)),
             }
-            pause = (pause * 2).min(LAST_PAUSE);
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use forebay_proto::membership::Reply;
+use forebay_tasks::Backoff;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -136,7 +137,7 @@ impl Watcher {
     /// Watches one node after another, for ever.
     pub fn watch(&self) -> BoxFuture<'_, !> {
         async move {
-            let (mut logged, mut pause) = (LoggedProblems::default(), FIRST_PAUSE);
+            let (mut logged, mut backoff) = (LoggedProblems::default(), Backoff::new(FIRST_PAUSE, LONGEST_PAUSE));
             let (mut last, mut replaced) = (None, Replaced::default());
             loop {
                 let began = Instant::now();
@@ -150,10 +151,9 @@ impl Watcher {
                 // If a node fails that has sent states for a while, another one is asked at once.
                 // If nodes fail right after their first state, there must be a pause.
                 if watched.is_some() && began.elapsed() > LONGEST_PAUSE {
-                    pause = FIRST_PAUSE;
+                    backoff.reset();
                 } else {
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    tokio::time::sleep(backoff.advance()).await;
                 }
                 last = watched.or(last);
             }

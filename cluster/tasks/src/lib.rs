@@ -10,10 +10,12 @@
 
 #![forbid(unsafe_code)]
 
+mod backoff;
 mod failures;
 mod injection;
 mod set;
 
+pub use backoff::Backoff;
 pub use failures::{failures, has_panicked_within, log_panics, panics};
 pub use injection::{fail_point, inject};
 pub use set::Tasks;
@@ -66,7 +68,7 @@ pub fn thread(task: &'static str, mut work: impl FnMut() + Send + 'static) -> io
         let mut supervisor = Supervisor::new(task);
         while catch(task, &mut work).is_err() {
             supervisor.note_failure(Instant::now());
-            std::thread::sleep(supervisor.pause);
+            std::thread::sleep(supervisor.backoff.pause());
             supervisor.log_restart();
         }
     })
@@ -119,14 +121,14 @@ pub fn catch<T>(task: &'static str, step: impl FnOnce() -> T) -> Result<T, TaskF
 /// state that outlives them: `while supervisor.run(work(&mut state)).await.is_err() {}`.
 pub struct Supervisor {
     task: &'static str,
-    pause: Duration,
+    backoff: Backoff,
     failed_at: Option<Instant>,
     must_pause: bool,
 }
 
 impl Supervisor {
     pub fn new(task: &'static str) -> Supervisor {
-        Supervisor { task, pause: Duration::ZERO, failed_at: None, must_pause: false }
+        Supervisor { task, backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE), failed_at: None, must_pause: false }
     }
 
     /// Waits if the last attempt has failed, and then makes the next one.
@@ -135,7 +137,7 @@ impl Supervisor {
     /// If the task panics.
     pub async fn run<F: Future>(&mut self, work: F) -> Result<F::Output, TaskFailed> {
         if std::mem::take(&mut self.must_pause) {
-            tokio::time::sleep(self.pause).await;
+            tokio::time::sleep(self.backoff.pause()).await;
             self.log_restart();
         }
         attempt(self.task, work).await.inspect_err(|TaskFailed| self.note_failure(Instant::now()))
@@ -144,11 +146,11 @@ impl Supervisor {
     fn note_failure(&mut self, now: Instant) {
         self.must_pause = true;
         let is_repeated = self.failed_at.replace(now).is_some_and(|before| now - before < BACKOFF_RESET_TIME);
-        self.pause = if is_repeated { (2 * self.pause).min(LONGEST_PAUSE) } else { FIRST_PAUSE };
+        self.backoff.advance_if(is_repeated);
     }
 
     fn log_restart(&self) {
-        info!(task = self.task, after = ?self.pause, "a failed task starts again");
+        info!(task = self.task, after = ?self.backoff.pause(), "a failed task starts again");
     }
 }
 
@@ -199,7 +201,7 @@ mod tests {
         let (mut supervisor, now) = (Supervisor::new("pauses"), Instant::now());
         let mut pause_at = |time| {
             supervisor.note_failure(time);
-            supervisor.pause.as_millis()
+            supervisor.backoff.pause().as_millis()
         };
         assert_eq!([now; 9].map(&mut pause_at), [50, 100, 200, 400, 800, 1600, 3200, 5000, 5000]);
         assert_eq!(pause_at(now + BACKOFF_RESET_TIME), 50);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use forebay_cluster::MemberStatus;
 use forebay_cluster::membership::{OriginCheck, OriginComparison};
 use forebay_cluster::state::StateChange;
+use forebay_tasks::Backoff;
 use futures_util::future::BoxFuture;
 use tracing::{error, info};
 
@@ -48,7 +49,8 @@ impl fmt::Debug for OwnOrigin {
 /// form a ring, so some node sees any difference.
 pub async fn compare(cache: Arc<Cache>) -> ! {
     let Some(here) = cache.core.member().filter(|_| cache.origin.is_some()) else { std::future::pending().await };
-    let (mut changes, mut same_as, mut pause) = (cache.core.changes.subscribe(), None, RETRY_INTERVAL);
+    let (mut changes, mut same_as) = (cache.core.changes.subscribe(), None);
+    let mut backoff = Backoff::new(RETRY_INTERVAL, LONGEST_PAUSE);
     loop {
         let next = next_member(here);
         let Some((address, _)) = next.as_ref().filter(|_| next != same_as) else {
@@ -59,15 +61,18 @@ pub async fn compare(cache: Arc<Cache>) -> ! {
             continue;
         };
         match here.membership.compare_origin(address).await {
-            Some(OriginComparison::Same) => (same_as, pause) = (next, RETRY_INTERVAL),
+            Some(OriginComparison::Same) => {
+                same_as = next;
+                backoff.reset();
+            }
             Some(OriginComparison::Different(difference)) => {
                 note(here, &difference);
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
             None => {
-                let _either =
-                    tokio::time::timeout(pause, changes.wait_for(|_| next_member(here) != next)).await.is_ok();
-                pause = LONGEST_PAUSE.min(2 * pause);
+                let _either = tokio::time::timeout(backoff.advance(), changes.wait_for(|_| next_member(here) != next))
+                    .await
+                    .is_ok();
             }
         }
     }

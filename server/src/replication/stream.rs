@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use forebay_cluster::NodeNumber;
 use forebay_cluster::peer::inline;
+use forebay_tasks::Backoff;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
@@ -252,18 +253,17 @@ impl Streams {
 }
 
 async fn keep_stream(replication: Arc<Replication>, host: Arc<dyn Host>, opener: Arc<impl Opener>, peer: Arc<Peer>) {
-    let mut pause = SHORTEST_PAUSE;
+    let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
     while !peer.is_retired() {
         if let Some(stream) = opener.open(peer.number).await {
             let began = tokio::time::Instant::now();
             replication.send(&*host, &peer, stream).await;
             if began.elapsed() > LONGEST_PAUSE {
-                pause = SHORTEST_PAUSE;
+                backoff.reset();
             }
         }
         if !peer.is_retired() {
-            tokio::time::sleep(pause).await;
-            pause = LONGEST_PAUSE.min(pause * 2);
+            tokio::time::sleep(backoff.advance()).await;
         }
     }
 }

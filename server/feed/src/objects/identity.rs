@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use forebay_origin::ReplicaIdentity;
 use forebay_origin::internals::{SessionError, literal, session_error};
+use forebay_tasks::Backoff;
 use parking_lot::Mutex;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row};
@@ -46,7 +47,7 @@ pub(crate) struct Identities {
     setting: ReplicaIdentity,
     /// True for a check, which describes the tables as they will be.
     pub(crate) is_check: bool,
-    pause: Duration,
+    backoff: Backoff,
     /// The reasons why the last turn has not altered these members, by their oids.
     failures: BTreeMap<i64, String>,
     /// The members that keep `FULL` only for another publication, and that the log has named.
@@ -74,7 +75,7 @@ impl Identities {
             feed_name: feed_name.to_owned(),
             setting,
             is_check: false,
-            pause: FIRST_PAUSE,
+            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
             failures: BTreeMap::new(),
             kept: BTreeSet::new(),
             waiting: Mutex::default(),
@@ -151,11 +152,10 @@ impl Identities {
                     table = member.name,
                     "the change feed has set REPLICA IDENTITY FULL, because it needs old rows"
                 );
-                self.pause = FIRST_PAUSE;
+                self.backoff.reset();
             }
         }
-        let longer = LONGEST_PAUSE.min(2 * self.pause);
-        Ok(std::mem::replace(&mut self.pause, longer))
+        Ok(self.backoff.advance())
     }
 
     /// Returns the reason of a failure. The block catches refused locks, which would fill the server's

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use forebay_origin::internals::{Database, SessionError, session_error};
 use forebay_origin::{DerivedGroups, Diagnostic, Feed, GroupConfig, GroupsWatch, without_repeated_fixes};
+use forebay_tasks::Backoff;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use sqlx::postgres::PgConnection;
@@ -309,9 +310,9 @@ impl FeedContext {
         if self.following_since.take().is_some_and(|since| since.elapsed() > self.config.longest_pause) {
             self.failures = 0;
         }
-        let doubled = self.config.first_pause.saturating_mul(2_u32.saturating_pow(self.failures));
+        let doubled = Backoff::new(self.config.first_pause, self.config.longest_pause).after(self.failures);
         self.failures = self.failures.saturating_add(1);
-        let pause = doubled.min(self.config.longest_pause).mul_f64(0.5 + 0.5 * rand::random::<f64>());
+        let pause = doubled.mul_f64(0.5 + 0.5 * rand::random::<f64>());
         // The attempt may have ended because the former queries had no table to follow.
         let mut groups = self.groups.clone();
         let has_new_queries = async {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use forebay_origin::internals::{Endpoint, Generation};
 use forebay_origin::model::{self, ModelSession};
 use forebay_origin::{Origin, Snapshot, Xid};
+use forebay_tasks::Backoff;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use sqlx::{PgConnection, Row as _};
@@ -99,13 +100,12 @@ impl Visibility {
     pub fn wait_briefly(&self, xid: Xid) -> BoxFuture<'_, Seen> {
         async move {
             let seen = async {
-                let mut pause = FIRST_PAUSE;
+                let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
                 while !self.sees(xid).await? {
-                    if pause == LONGEST_PAUSE && self.is_of_another_server(xid).await? {
+                    if backoff.is_longest() && self.is_of_another_server(xid).await? {
                         return Ok(Seen::Undone);
                     }
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    tokio::time::sleep(backoff.advance()).await;
                 }
                 Ok::<_, sqlx::Error>(Seen::Visible)
             };

@@ -17,6 +17,8 @@
 
 use std::time::{Duration, Instant};
 
+use forebay_tasks::Backoff;
+
 /// These limits decide when a database counts as down, and how fast the number of concurrent
 /// queries grows after an outage.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -205,8 +207,8 @@ impl Breaker {
     /// The pause doubles each time the breaker opens without having closed, up to `longest_pause`.
     /// `chance` sets the actual pause to between half of that time and all of it.
     fn pause(&self, chance: f64) -> Duration {
-        let doubled = self.config.first_pause.saturating_mul(2_u32.saturating_pow(self.pauses));
-        doubled.min(self.config.longest_pause).mul_f64(0.5 + 0.5 * chance.clamp(0.0, 1.0))
+        let backoff = Backoff::new(self.config.first_pause, self.config.longest_pause);
+        backoff.after(self.pauses).mul_f64(0.5 + 0.5 * chance.clamp(0.0, 1.0))
     }
 
     fn raise_limit(&mut self, now: Instant) {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use forebay_cluster::NodeNumber;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, ClusterState, SlotSet, StateChange};
+use forebay_tasks::Backoff;
 use tokio::sync::watch;
 use tracing::debug;
 
@@ -41,7 +42,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// attempt fails if a write to the database (the origin) is slow, or if the new owner is slow.
 /// After each failure, the slots are served for twice as long before the next attempt.
 struct HandoverBackoff {
-    pause: Duration,
+    pauses: Backoff,
     next: Instant,
 }
 
@@ -91,7 +92,7 @@ pub async fn hand_over(node: Node, membership: Arc<Membership>) -> ! {
 
 impl HandoverBackoff {
     fn new() -> HandoverBackoff {
-        HandoverBackoff { pause: RETRY_PAUSE, next: Instant::now() }
+        HandoverBackoff { pauses: Backoff::new(RETRY_PAUSE, LONGEST_PAUSE), next: Instant::now() }
     }
 
     fn is_due(&self, now: Instant) -> bool {
@@ -100,9 +101,10 @@ impl HandoverBackoff {
 
     fn note(&mut self, attempt: &Attempt, now: Instant) {
         if attempt.moved > 0 {
-            *self = HandoverBackoff { pause: RETRY_PAUSE, next: now };
+            self.pauses.reset();
+            self.next = now;
         } else if attempt.is_due && attempt.wanted > 0 {
-            *self = HandoverBackoff { pause: (self.pause * 2).min(LONGEST_PAUSE), next: now + self.pause };
+            self.next = now + self.pauses.advance();
         }
     }
 }
@@ -329,6 +331,6 @@ mod tests {
         assert_eq!((served[0], served[9]), (RETRY_PAUSE, LONGEST_PAUSE));
         assert!(served.is_sorted());
         pace.note(&attempt(true, 2, 1), now);
-        assert!(pace.is_due(now) && pace.pause == RETRY_PAUSE);
+        assert!(pace.is_due(now) && pace.pauses.pause() == RETRY_PAUSE);
     }
 }

@@ -188,7 +188,7 @@ static SETTINGS: &[Setting] = &[
         "On the first start, form the cluster when this many nodes have found each other, and all nodes in --join answer; with 1, a node with --join or --discover only joins",
     )
     .of_nodes(NO_MEMBER),
-    Setting::new(Topic::Cluster, "copies", "COUNT", "3", "Replicas of each entry, including the owner's; at most 7")
+    Setting::new(Topic::Cluster, "copies", "COUNT", "3", "Copies of each entry, including the owner's; at most 7")
         .of_nodes(NO_DATA),
     Setting::new(
         Topic::Cluster,
@@ -478,7 +478,7 @@ static SETTINGS: &[Setting] = &[
         "origin-pool-size",
         "COUNT",
         "16",
-        "The most connections to the origin, and to each of its replicas, for loads and writes",
+        "The most connections to the origin, and to each of its read replicas, for loads and writes",
     )
     .of_nodes(NO_LOADS),
     Setting::new(

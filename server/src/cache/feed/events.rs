@@ -19,6 +19,7 @@ use forebay_cluster::state::{Applied, Fact, StateChange, Subject};
 use forebay_feed::{Barrier, Checkpoint, FeedEvent, FeedPosition, Gap, Lookups, Visibility};
 use forebay_origin::is_reserved_name;
 use forebay_origin::{DerivedGroups, Feed, Unfollowed, Xid};
+use forebay_tasks::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
@@ -403,16 +404,15 @@ impl EventHandler {
 
 /// Repeats an attempt until it succeeds. Dropping the future ends it.
 async fn until_done<T, F: Future<Output = Result<T, String>>>(mut attempt: impl FnMut() -> F) -> T {
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     loop {
         match attempt().await {
             Ok(done) => return done,
-            Err(reason) if pause == LONGEST_PAUSE => {
+            Err(reason) if backoff.is_longest() => {
                 warn!("a change of the database cannot be applied on all nodes yet: {reason}")
             }
             Err(_) => {}
         }
-        tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(LONGEST_PAUSE);
+        tokio::time::sleep(backoff.advance()).await;
     }
 }

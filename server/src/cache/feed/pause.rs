@@ -10,6 +10,7 @@ use std::time::Duration;
 use forebay_cluster::state::{StateChange, Subject};
 use forebay_feed::{FeedState, leave_database};
 use forebay_origin::{Feed, Origin};
+use forebay_tasks::Backoff;
 use futures_util::FutureExt;
 
 use super::events::EventHandler;
@@ -30,7 +31,8 @@ const MOST_NAMED: usize = 10;
 /// Works on each request until it is fulfilled, as long as this node is the feed leader.
 pub(super) async fn serve(cache: Arc<Cache>) -> ! {
     let (Some(origin), Some(member)) = (&cache.origin, cache.core.member()) else { std::future::pending().await };
-    let (mut changes, mut interval) = (member.membership.state(), CHECK_INTERVAL);
+    let mut changes = member.membership.state();
+    let mut backoff = Backoff::new(CHECK_INTERVAL, LONGEST_INTERVAL);
     loop {
         let state = Arc::clone(&changes.borrow_and_update());
         let (request, last) = (FeedRequest::of(&state), FeedRequest::of(&state).report(&state));
@@ -38,7 +40,7 @@ pub(super) async fn serve(cache: Arc<Cache>) -> ! {
             let _never_closed = changes.changed().await;
             continue;
         }
-        interval = if last.is_some() && request.pauses { LONGEST_INTERVAL.min(2 * interval) } else { CHECK_INTERVAL };
+        let interval = backoff.advance_if(last.is_some() && request.pauses);
         let work = async {
             tokio::time::sleep(interval).await;
             if request.pauses { leave(origin).await } else { follow_again(&cache, origin) }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_origin::Origin;
+use forebay_tasks::Backoff;
 
 use crate::cache::Cache;
 use crate::cache::freshness::sweep::revalidate_all;
@@ -24,13 +25,13 @@ pub async fn find_at_start(cache: &Cache) {
 
 pub async fn find(cache: Arc<Cache>) -> ! {
     let Some(origin) = &cache.origin else { std::future::pending().await };
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     loop {
         let has_all = origin.find_key_types().await;
         invalidate_spared(&cache, origin);
         tokio::select! {
-            () = cache.groups.needs_key_types.notified() => pause = FIRST_PAUSE,
-            () = tokio::time::sleep(pause), if !has_all => pause = LONGEST_PAUSE.min(2 * pause),
+            () = cache.groups.needs_key_types.notified() => backoff.reset(),
+            () = tokio::time::sleep(backoff.pause()), if !has_all => { backoff.advance(); }
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use forebay_tasks::Backoff;
+
 use crate::base::process::{self, MachineTicks};
 use crate::core::Core;
 
@@ -70,7 +72,7 @@ struct Policy {
     workers: usize,
     /// The result of the last decision.
     chosen: usize,
-    backoff: Duration,
+    backoff: Backoff,
     last_increase: Option<Instant>,
     last_load: Option<Instant>,
 }
@@ -151,7 +153,13 @@ impl Load {
 
 impl Policy {
     fn new(workers: usize) -> Policy {
-        Policy { workers, chosen: workers, backoff: Duration::ZERO, last_increase: None, last_load: None }
+        Policy {
+            workers,
+            chosen: workers,
+            backoff: Backoff::new(MIN_BACKOFF, MAX_BACKOFF),
+            last_increase: None,
+            last_load: None,
+        }
     }
 
     /// The number of active workers from now on. After an overload, `active` exceeds `chosen`.
@@ -167,12 +175,12 @@ impl Policy {
         let wanted = load.needed_workers(active).min(load.possible_workers()).clamp(1, self.workers);
         if wanted.max(active) > self.chosen {
             let was_stable = self.last_increase.is_none_or(|at| now - at > 2 * MAX_BACKOFF);
-            self.backoff = if was_stable { MIN_BACKOFF } else { (2 * self.backoff).min(MAX_BACKOFF) };
+            self.backoff.advance_if(!was_stable);
             self.last_increase = Some(now);
         }
         let lacks_cores = load.possible_workers() < load.used_workers;
         let would_gain = (lacks_cores || !load.has_long_pipelines) && wanted < load.used_workers;
-        let may_decrease = would_gain && self.last_increase.is_none_or(|at| now - at >= self.backoff);
+        let may_decrease = would_gain && self.last_increase.is_none_or(|at| now - at >= self.backoff.pause());
         self.chosen = if may_decrease { wanted } else { wanted.max(active) };
         self.chosen
     }

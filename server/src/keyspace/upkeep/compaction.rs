@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use forebay_store::{Compaction, UnixMillis};
+use forebay_tasks::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -75,10 +76,8 @@ impl Compactions {
 /// Entries that are visited between two checks of the clock.
 const STEP: usize = 128;
 
-/// The pause after a compaction that has found little to gain, in milliseconds. It doubles with
-/// each such compaction, up to the longest one.
-const SHORTEST_PAUSE: UnixMillis = 50;
-const LONGEST_PAUSE: UnixMillis = 120_000;
+/// The pauses after compactions that have found little to gain.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(120));
 
 /// A compaction has found little to gain if it can free less than this fraction of the memory in
 /// use. A goal of the second fraction ends the pause, and each compaction tries to free that much.
@@ -151,10 +150,8 @@ fn rest_after(upkeep: &Upkeep, compaction: &Compaction) {
     if compaction.freeable() as u64 >= memory::used() / LITTLE {
         return state.futile.store(0, Relaxed);
     }
-    let doublings = state.futile.fetch_add(1, Relaxed).min(LONGEST_PAUSE.ilog2());
-    state
-        .rests_until
-        .store(upkeep.core.clock.unix_millis() + (SHORTEST_PAUSE << doublings).min(LONGEST_PAUSE), Relaxed);
+    let pause = PAUSES.after(state.futile.fetch_add(1, Relaxed));
+    state.rests_until.store(upkeep.core.clock.unix_millis() + pause.as_millis() as UnixMillis, Relaxed);
 }
 
 /// Compacts for about `time`. Returns true if there is more to do.

@@ -12,6 +12,7 @@ use forebay_origin::{
     GroupId, NewValue, Obstacle, Origin, Shape, Value, WriteChange, WriteError, WriteStrategy, Written, shown_key,
 };
 use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace, UnixMillis};
+use forebay_tasks::Backoff;
 use tracing::{error, warn};
 
 use super::pending::may_flush;
@@ -60,7 +61,7 @@ struct Refused {
 
 /// The pause after `failures` failures in a row.
 pub(super) fn backoff(failures: u32) -> Duration {
-    MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(MAX_BACKOFF)
+    Backoff::new(MIN_BACKOFF, MAX_BACKOFF).after(failures.saturating_sub(1))
 }
 
 /// Writes keys that are due. Together, their writes wait for locks for at most `lock_wait`. Returns

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_origin::{Diagnostic, KafkaConfig};
+use forebay_tasks::Backoff;
 use futures_util::future::join_all;
 
 use super::broker::Broker;
@@ -147,11 +148,11 @@ impl MetadataWatcher {
     /// Returns when the layout has changed, when the stalled partitions or their reasons have
     /// changed, or when the broker does not answer.
     pub(super) async fn until_change(mut self, mut cluster: KafkaCluster, read: ByPartition, known: Logs) {
-        let mut pause = LAYOUT_EVERY;
+        let mut backoff = Backoff::new(LAYOUT_EVERY, LONGEST_RETRY);
         loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(backoff.pause()).await;
             let is_same = if self.has_stalled() {
-                pause = (2 * pause).min(LONGEST_RETRY);
+                backoff.advance();
                 let now = cluster.attach(&read, &known).await.map(|attached| attached.watcher);
                 now.is_ok_and(|now| {
                     (&now.layout, &now.diagnostics, now.stalled) == (&self.layout, &self.diagnostics, self.stalled)

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use forebay_origin::internals::{SessionError, literal, session_error};
 use forebay_origin::{Snapshot, Xid};
+use forebay_tasks::Backoff;
 use futures_util::TryStreamExt;
 use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, Row};
@@ -54,7 +55,7 @@ pub(super) struct Reader {
     last: Option<Polled>,
     /// The transaction of the last row that was read.
     last_read: Option<Xid>,
-    pause: Duration,
+    backoff: Backoff,
     /// The number of polls in a row that have found changes.
     streak: u32,
     /// The time of the next poll, unless a writer or a check comes first.
@@ -97,7 +98,7 @@ impl Reader {
             query: query.into(),
             last: None,
             last_read: None,
-            pause: BUSY_PAUSE,
+            backoff: Backoff::new(BUSY_PAUSE, LONGEST_PAUSE),
             streak: 0,
             due: None,
             has_missed: false,
@@ -163,13 +164,11 @@ impl Reader {
     fn schedule(&mut self, polled: &Polled, has_changes: bool, interval: Duration) {
         let goes_on = self.streak >= 2 || interval < BUSY_PAUSE;
         self.streak = if has_changes { 1 + u32::from(goes_on) * self.streak.min(1) } else { 0 };
-        self.pause = if has_changes { BUSY_PAUSE } else { (2 * self.pause).min(LONGEST_PAUSE) };
+        let pause = self.backoff.advance_if(!has_changes);
         let pause = match polled.bell {
-            None | Some(true) => Some(self.pause.min(PAUSE_WITHOUT_BELL)),
+            None | Some(true) => Some(pause.min(PAUSE_WITHOUT_BELL)),
             // An open transaction may have found the bell taken.
-            Some(false) => {
-                Some(self.pause).filter(|it| *it < LONGEST_PAUSE && (polled.has_writers || self.streak >= 2))
-            }
+            Some(false) => Some(pause).filter(|it| *it < LONGEST_PAUSE && (polled.has_writers || self.streak >= 2)),
         };
         self.due = pause.map(|pause| polled.began + pause);
     }

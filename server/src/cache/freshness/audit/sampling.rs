@@ -8,6 +8,7 @@ use bytes::Bytes;
 use forebay_cluster::SLOT_COUNT;
 use forebay_origin::{Groups, Rules};
 use forebay_store::SlotCursor;
+use forebay_tasks::Backoff;
 use rand::seq::SliceRandom;
 use tracing::info;
 
@@ -33,8 +34,8 @@ const LONGEST_REST: Duration = Duration::from_secs(600);
 
 /// A group's pause after a failure. It doubles with each failure in a row, because the query may
 /// write or be too slow. After a passing failure, such as a lagging feed, the audit is soon back.
-struct Backoff {
-    length: Duration,
+struct Rest {
+    backoff: Backoff,
     until: Instant,
 }
 
@@ -43,7 +44,7 @@ pub async fn sample(cache: Arc<Cache>) -> ! {
     let (Some(origin), Some(interval)) = (&cache.origin, cache.core.settings.audit_interval.load()) else {
         std::future::pending().await
     };
-    let (mut audit, mut reads, mut resting) = (Audit::new(&cache, origin), 0, HashMap::<String, Backoff>::new());
+    let (mut audit, mut reads, mut resting) = (Audit::new(&cache, origin), 0, HashMap::<String, Rest>::new());
     loop {
         let intervals = std::mem::take(&mut audit.look.took).div_duration_f64(TIME_PER_INTERVAL);
         let due = tokio::time::Instant::now() + interval.mul_f64(intervals.max(1.0));
@@ -78,8 +79,9 @@ pub async fn sample(cache: Arc<Cache>) -> ! {
             let last = resting.remove(&group);
             if let Some(error) = audited.error {
                 info!(group, error, "the audit cannot compare this group's entries, and tries again later");
-                let length = last.map_or(interval, |rest| 2 * rest.length).min(LONGEST_REST);
-                resting.insert(group, Backoff { length, until: Instant::now() + length });
+                let mut backoff = last.map_or(Backoff::new(interval, LONGEST_REST), |rest| rest.backoff);
+                let until = Instant::now() + backoff.advance();
+                resting.insert(group, Rest { backoff, until });
             }
         }
     }
