@@ -2,75 +2,58 @@
 //!
 //! The owner of a slot sends every change to the slot's replicas, in order, as an *effect*
 //! ([`effect`]). Under the lock of the slot's shard, the owner makes the change, and gives it the
-//! slot's next sequence number ([`recording`]). Under the same lock, the change goes into the
-//! outbox of each node with a replica ([`outbox`]). So all replicas see the same changes in the
-//! same order, and two of them at the same [`Position`] have the same content.
+//! slot's next sequence number ([`owner::recording`]). Under the same lock, the change goes into
+//! the outbox of each node with a replica ([`owner::outbox`]). So all replicas see the same changes
+//! in the same order, and two of them at the same [`Position`] have the same content.
 //!
 //! One *stream* to each peer carries the effects of all slots that the peer replicates. It has
-//! ordered frames in both directions ([`stream`]). When a peer is assigned a replica, or a stream
-//! begins, the owner sends the position of each slot (`Follow`). A replica at another position
-//! requests a full sync: the slot's entries arrive a few at a time, in the same stream as the
-//! effects of that time ([`full_sync`]). If an entry changes meanwhile, the change is also sent as
-//! an effect. The effect can arrive before or after the entry, and in both cases the replica ends
-//! with the owner's value. A replica that was complete before keeps its entries until new ones
-//! replace them ([`resync`]). A replica that is only a little behind gets the effects that it has
-//! missed instead ([`catch_up`]). [`replica_state`] has the states of a replica, and all transitions.
+//! ordered frames in both directions ([`owner::stream`]). When a peer is assigned a replica, or a
+//! stream begins, the owner sends the position of each slot (`Follow`). A replica at another
+//! position requests a full sync: the slot's entries arrive a few at a time, in the same stream as
+//! the effects of that time ([`owner::full_sync`]). If an entry changes meanwhile, the change is
+//! also sent as an effect. The effect can arrive before or after the entry, and in both cases the
+//! replica ends with the owner's value. A replica that was complete before keeps its entries until
+//! new ones replace them ([`replica::resync`]). A replica that is only a little behind gets the
+//! effects that it has missed instead ([`catch_up`]). [`replica::state`] has the states of a
+//! replica, and all transitions.
 //!
 //! A replica ([`replica`]) applies only records of the node that it knows as the slot's owner. It
-//! acknowledges the number of records that it has processed ([`pacing`]). Before that, it reports
-//! each slot whose records it could not apply. So if there is no such report, the replica has
-//! stored every acknowledged change ([`ack`]). When a slot loses its owner, each replica first
-//! stops applying the former owner's records. Then it reports its position, by which the new owner
-//! is chosen. So the former owner gets no acknowledgement for a record that is not part of this
-//! position.
+//! acknowledges the number of records that it has processed ([`replica::pacing`]). Before that, it
+//! reports each slot whose records it could not apply. So if there is no such report, the replica
+//! has stored every acknowledged change ([`owner::ack`]). When a slot loses its owner, each replica
+//! first stops applying the former owner's records. Then it reports its position, by which the new
+//! owner is chosen. So the former owner gets no acknowledgement for a record that is not part of
+//! this position.
 //!
-//! A replica that is short of memory asks the owner to evict ([`MemoryPressure`]). Two kinds of removal
-//! are not replicated. Each replica removes expired entries itself, by the owners' [`clocks`].
-//! And if the owners do not make room in time, a node evicts entries from its replicas. The owners
-//! keep these entries.
+//! A replica that is short of memory asks the owner to evict ([`MemoryPressure`]). Two kinds of
+//! removal are not replicated. Each replica removes expired entries itself, by the owners'
+//! [`clocks`]. And if the owners do not make room in time, a node evicts entries from its replicas.
+//! The owners keep these entries.
 //!
-//! The owner regularly sends a digest of each slot, unless the slot is too large ([`audit`]). A
-//! replica with another digest has diverged, and gets a full sync. After an eviction, a replica
-//! ignores digests until its next full sync.
+//! The owner regularly sends a digest of each slot, unless the slot is too large
+//! ([`owner::audit`]). A replica with another digest has diverged, and gets a full sync. After an
+//! eviction, a replica ignores digests until its next full sync.
 //!
 //! A command can change keys of several slots. Each replica gets these changes in one record
-//! ([`joint`]). No record has a copy of a huge value: it goes ahead in pieces ([`huge`]), or the replica
-//! moves its own ([`renames`]).
+//! ([`effect::joint`]). No record has a copy of a huge value: it goes ahead in pieces
+//! ([`effect::huge`]), or the replica moves its own ([`effect::renames`]).
 //!
 //! With `appendonly`, each node also writes the effects to its disk ([`aof`]).
 //!
 //! Under a lease, a replica answers reads in its owner's place ([`read_leases`]).
 //!
-//! Locks are taken in this order: shard, [`slot_state::SlotState`], outbox or another part of a
-//! [`Peer`] or of the [`backlog`]. A thread that locks several slot logs locks them in ascending
-//! order of their slots.
+//! Locks are taken in this order: shard, [`slots::state::SlotState`], outbox or another part of a
+//! [`Peer`] or of the [`catch_up::backlog`]. A thread that locks several slot logs locks them in
+//! ascending order of their slots.
 
-pub mod ack;
 pub mod aof;
-mod applying;
-mod audit;
-mod backlog;
 mod catch_up;
 pub mod clocks;
 pub mod effect;
-mod frames;
-mod full_sync;
-mod huge;
-mod joint;
-mod outbox;
-mod pacing;
-mod peer;
+pub mod owner;
 pub mod read_leases;
-mod reconcile;
-mod recording;
-mod renames;
 mod replica;
-mod replica_state;
-mod restore;
-mod resync;
-mod slot_state;
-mod slot_states;
-mod stream;
+mod slots;
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -88,15 +71,15 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::base::budget;
 use crate::base::guards::Guards;
-use peer::Peer;
+use owner::peer::Peer;
 use read_leases::{GrantedLeases, LeaseTime, ReadableSlots, ReplicaReads};
-use replica_state::Content;
-use slot_states::{SlotLock, SlotStates};
+use replica::state::Content;
+use slots::locks::{SlotLock, SlotStates};
 
-pub use ack::Recorded;
 pub use effect::MemoryPressure;
-pub use replica_state::{Missed, SlotRole};
-pub use stream::Opener;
+pub use owner::ack::Recorded;
+pub use owner::stream::Opener;
+pub use replica::state::{Missed, SlotRole};
 
 /// Replicates this node's slots to other nodes, and other nodes' slots to this one. Only a node of
 /// a cluster has one.
@@ -125,7 +108,7 @@ pub struct Replication {
     last_stream: AtomicU64,
     /// The number of the latest stream that each peer has opened to this node.
     latest_streams: Mutex<HashMap<NodeNumber, Arc<AtomicU64>>>,
-    pub backlog: backlog::Backlog,
+    pub backlog: catch_up::backlog::Backlog,
     /// True while this node reads its replicas from its disk.
     is_loading_copies: AtomicBool,
     /// The highest [`Peer::lateness`].
@@ -141,7 +124,7 @@ pub struct Replication {
     granted: GrantedLeases,
     /// True if all slots should have the same owner and the same replicas.
     pub(crate) is_together: AtomicBool,
-    /// True if all nodes know the records of [`huge`] values and [`renames`].
+    /// True if all nodes know the records of [`effect::huge`] values and [`effect::renames`].
     pub(crate) has_huge_effects: AtomicBool,
     /// The number of replicas that must have a write before it is acknowledged.
     pub(crate) needed_replicas: AtomicUsize,

@@ -47,7 +47,7 @@ use tokio::sync::Notify;
 use tracing::{error, info};
 
 use super::effect::Record;
-use super::frames::whole_records;
+use super::effect::frames::whole_records;
 pub(super) use acks::{DiskAcks, PeerDisk};
 use buffer::Buffer;
 pub use buffer::{LogStatus, LogTicket, Rotation};

@@ -1,5 +1,5 @@
 //! Partial syncs: a replica that is a little behind gets the effects that it has missed from the
-//! owner's [backlog](super::backlog), instead of all entries of the slot.
+//! owner's [backlog], instead of all entries of the slot.
 //!
 //! **Invariant.** *A replica that has caught up has its owner's data.*
 //!
@@ -15,6 +15,8 @@
 //! 5. Restored data may differ from its position in ways that its node does not know. Such a replica
 //!    also gets the entries that no disk has, and continues only if its digest equals the owner's.
 
+pub(super) mod backlog;
+
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::NodeNumber;
@@ -22,10 +24,11 @@ use forebay_cluster::state::Position;
 use forebay_store::{Keyspace, SlotCursor, VisitedEntry};
 
 use super::effect::{Lag, Record, Writer};
-use super::outbox::Shared;
-use super::peer::Peer;
-use super::slot_state::{SlotState, Stage, Takeover};
-use super::{Host, Replication, audit};
+use super::owner::audit;
+use super::owner::outbox::Shared;
+use super::owner::peer::Peer;
+use super::slots::state::{SlotState, Stage, Takeover};
+use super::{Host, Replication};
 use crate::base::guards::Guard;
 
 /// Records that are sent together.

@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use super::effect::Record;
-use super::outbox::Shared;
-use super::peer::Peer;
+use super::owner::outbox::Shared;
+use super::owner::peer::Peer;
 use crate::base::log_limit::LogLimit;
 
 /// Clocks that differ by more than this many milliseconds are reported.

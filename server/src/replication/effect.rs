@@ -11,11 +11,15 @@
 //! ```
 //!
 //! Frames cut the stream at any byte, so that a large record does not make a large message
-//! ([`super::frames`]).
+//! ([`frames`]).
 //!
 //! The append-only log stores effects in this format, too ([`super::aof`]).
 
+pub(super) mod frames;
+pub(super) mod huge;
+pub(super) mod joint;
 mod reader;
+pub(super) mod renames;
 
 use std::time::Duration;
 
@@ -24,8 +28,8 @@ use forebay_cluster::state::Position;
 use forebay_store::{EvictionScope, UnixMillis};
 use smallvec::SmallVec;
 
-use super::frames::whole_records;
 use crate::base::changes::RenameKind;
+use frames::whole_records;
 use reader::FieldReader;
 
 /// Bytes of the length before each record.
@@ -52,7 +56,7 @@ pub enum Record<'r> {
     /// A partial sync begins at the replica's `position` ([`super::catch_up`]). The owner has taken the
     /// slot over in epoch `since`. This is the answer to [`ReplicaReply::Behind`].
     Continue { slot: u16, since: u64, position: Position },
-    /// A part of a value of the next numbered record ([`super::huge`]).
+    /// A part of a value of the next numbered record ([`huge`]).
     Piece { slot: u16, db: u16, key: &'r [u8], piece: &'r [u8] },
     /// One entry of a full sync. `entry` is empty after pieces.
     Entry { slot: u16, db: u16, key: &'r [u8], entry: &'r [u8] },
@@ -84,7 +88,7 @@ pub enum Record<'r> {
     Sync,
 }
 
-/// Another key gets an entry ([`super::renames`]).
+/// Another key gets an entry ([`renames`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rename<'r> {
     pub from: SlotKey<'r>,

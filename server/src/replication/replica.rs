@@ -1,5 +1,10 @@
 //! The replica's end of an [`EffectStream`]: applies the records that an owner of slots sends to this node.
 
+mod applying;
+pub(super) mod pacing;
+pub(super) mod resync;
+pub(super) mod state;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -16,18 +21,18 @@ use futures_util::TryFutureExt;
 use smallvec::SmallVec;
 
 use super::aof::DiskAcks;
-use super::backlog::Lane;
+use super::catch_up::backlog::Lane;
+use super::effect::frames::{Assembler, whole_records};
+use super::effect::huge::Arrivals;
 use super::effect::{Effect, Lag, MalformedRecord, Record, ReplicaReply};
-use super::frames::{Assembler, whole_records};
-use super::huge::Arrivals;
-use super::outbox::FRAME;
-use super::pacing::Pacing;
+use super::owner::outbox::FRAME;
 use super::read_leases::{LeaseHolder, ReplicaReads};
-use super::replica_state::{ApplyError, Event};
-use super::slot_state::SlotState;
+use super::slots::state::SlotState;
 use super::{EffectStream, Host, Replication};
 use crate::base::changes::RenameKind;
 use crate::base::stall;
+use pacing::Pacing;
+use state::{ApplyError, Event};
 
 /// The longest time that a replica waits for the cluster state that the sender has already applied.
 /// After that the stream ends, and the owner opens a new one.

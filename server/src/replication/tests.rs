@@ -102,7 +102,7 @@ fn a_constantly_written_slot_needs_one_full_sync() {
         cluster.link();
         let sending = |owner: &Node| {
             let local = owner.replication.slot_state(slot_of(tag.as_bytes())).lock();
-            local.replicas.iter().any(|replica| matches!(replica.stage, slot_state::Stage::Syncing { .. }))
+            local.replicas.iter().any(|replica| matches!(replica.stage, slots::state::Stage::Syncing { .. }))
         };
         let mut written_meanwhile = 0;
         while owner.replication.complete().iter().all(|(_, slots)| slots.len() < usize::from(SLOT_COUNT)) {

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use super::{AppendOnlyLog, LogTicket};
 use crate::base::guards::Guard;
 use crate::replication::Replication;
-use crate::replication::ack::RECHECK_INTERVAL;
 use crate::replication::effect::{Record, ReplicaReply};
-use crate::replication::outbox::Shared;
-use crate::replication::peer::Peer;
-use crate::replication::slot_state::Replica;
+use crate::replication::owner::ack::RECHECK_INTERVAL;
+use crate::replication::owner::outbox::Shared;
+use crate::replication::owner::peer::Peer;
+use crate::replication::slots::state::Replica;
 
 /// The most requests that a replica remembers while its disk is slow. A further one replaces the last.
 const MAX_AWAITED: usize = 64;

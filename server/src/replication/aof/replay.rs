@@ -11,8 +11,8 @@ use forebay_store::{Key, Keyspace, MAX_PREFETCHED, Store, UnixMillis};
 
 use super::AppendOnlyLog;
 use super::uses::LogUses;
+use crate::replication::effect::frames::whole_records;
 use crate::replication::effect::{Effect, Record, Rename};
-use crate::replication::frames::whole_records;
 use crate::replication::{Host, Replication};
 
 /// The input and the results of a replay.

@@ -20,8 +20,8 @@ use super::{AppendOnlyLog, LoggedKey, Rotation};
 use crate::base::guards::Guard;
 use crate::replication::Replication;
 use crate::replication::effect::{Effect, LENGTH, Record, Rename, Writer};
-use crate::replication::replica_state::{Event, SlotRole};
-use crate::replication::slot_state::SlotState;
+use crate::replication::replica::state::{Event, SlotRole};
+use crate::replication::slots::state::SlotState;
 
 /// A larger buffer for records is freed after use. In bytes.
 const KEPT_SCRATCH: usize = 64 << 10;

@@ -11,8 +11,8 @@ use std::collections::{BTreeSet, HashMap};
 use forebay_cluster::state::SlotSet;
 use forebay_store::{Key, Store};
 
+use crate::replication::effect::frames::whole_records;
 use crate::replication::effect::{Effect, Record};
-use crate::replication::frames::whole_records;
 
 /// The last use of each key. Commands are logged only for values above 1 KiB, so the table is small
 /// compared with the files.

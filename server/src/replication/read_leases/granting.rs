@@ -13,7 +13,7 @@ use super::{MAX_LEASE, PendingRevocations, ReadLease};
 use crate::base::guards::Guard;
 use crate::base::slot_array::SlotArray;
 use crate::replication::effect::{LeaseTerms, Record};
-use crate::replication::slot_state::SlotState;
+use crate::replication::slots::state::SlotState;
 use crate::replication::{Host, Replication};
 
 /// The read leases that this node has granted.

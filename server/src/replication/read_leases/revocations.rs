@@ -13,8 +13,8 @@ use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::replication::effect::Record;
-use crate::replication::outbox::Shared;
-use crate::replication::peer::Peer;
+use crate::replication::owner::outbox::Shared;
+use crate::replication::owner::peer::Peer;
 
 /// All that must be over before a change may be shown, because other nodes can answer without it.
 #[derive(Clone, Default)]
@@ -164,7 +164,7 @@ impl ReadLease {
     /// Sends a record in this lease's stream, and returns its number. `None` if the stream has
     /// ended.
     pub(super) fn push(&self, record: &Record<'_>) -> Option<u64> {
-        crate::replication::recording::with_scratch(|bytes| {
+        crate::replication::owner::recording::with_scratch(|bytes| {
             record.write(bytes);
             self.peer.outbox.push(self.generation, &Shared::new(bytes, record.is_numbered().into()))
         })

@@ -4,7 +4,7 @@ use forebay_cluster::state::StateChange;
 
 use super::*;
 use crate::replication::effect::{Effect, Record};
-use crate::replication::replica_state::{Marks, NO_STREAM, ReplicaState, RestoredData};
+use crate::replication::replica::state::{Marks, NO_STREAM, ReplicaState, RestoredData};
 
 const TAG: &str = "{a}";
 

@@ -15,24 +15,24 @@ use forebay_cluster::peer::MAX_PIECE;
 use forebay_store::{ArrivingEntry, Key, Keyspace, LentEntry, Malformed, ObjectType, VisitedEntry};
 use tokio::sync::mpsc;
 
-use super::effect::Writer;
-use super::peer::Peer;
-use super::{Host, Replication};
 use crate::base::pieces;
 use crate::base::pieces::{LONGEST_WAIT, Piece};
+use crate::replication::effect::Writer;
+use crate::replication::owner::peer::Peer;
+use crate::replication::{Host, Replication};
 
 /// An effect has a copy of a value below this many bytes, so that the next write of its key need not wait.
 const COPIED_BELOW: usize = 2 * LentEntry::HUGE;
 
 /// A value that waits for its gaps in the outboxes.
-pub(super) struct OutgoingValue {
+pub(in crate::replication) struct OutgoingValue {
     name: ValueName,
     lent: LentEntry,
 }
 
 /// The values whose pieces a stream has received for its next record.
 #[derive(Default)]
-pub(super) struct Arrivals {
+pub(in crate::replication) struct Arrivals {
     /// The entry is `None` once its slot has stopped taking this stream's records. Another stream may be
     /// sending the value again.
     values: Vec<(ValueName, Option<ArrivingEntry>)>,
@@ -45,13 +45,13 @@ struct ValueName {
 }
 
 /// Strings are shared with the outbox, so they need no pieces.
-pub(super) fn is_huge(entry: &VisitedEntry<'_>) -> bool {
+pub(in crate::replication) fn is_huge(entry: &VisitedEntry<'_>) -> bool {
     entry.object_type().is_some_and(|it| it != ObjectType::String) && entry.allocated() >= LentEntry::HUGE
 }
 
 impl OutgoingValue {
     /// `None` if the key has no entry.
-    pub(super) fn begin(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<Arc<OutgoingValue>> {
+    pub(in crate::replication) fn begin(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<Arc<OutgoingValue>> {
         Some(Arc::new(OutgoingValue { name: ValueName::of(key), lent: keyspace.lend_entry(key)? }))
     }
 
@@ -103,13 +103,13 @@ impl ValueName {
 
 impl Arrivals {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::replication) fn is_empty(&self) -> bool {
         self.values.is_empty()
     }
 
     /// Stores the key's entry, which a record has as `entry`, or which has arrived before it.
     #[inline]
-    pub(super) fn install(
+    pub(in crate::replication) fn install(
         &mut self,
         keyspace: &mut Keyspace<'_>,
         key: &Key<'_>,
@@ -131,12 +131,12 @@ impl Replication {
 
     /// The size from which an effect has no copy of its value.
     #[inline]
-    pub(super) fn pieces_from(&self) -> usize {
+    pub(in crate::replication) fn pieces_from(&self) -> usize {
         if self.has_huge_effects.load(Relaxed) { COPIED_BELOW } else { usize::MAX }
     }
 
     /// Returns false if the value was not sent completely, so that the stream must end.
-    pub(super) async fn send_value(
+    pub(in crate::replication) async fn send_value(
         &self,
         peer: &Peer,
         value: Arc<OutgoingValue>,
@@ -163,7 +163,7 @@ impl Replication {
     }
 
     /// Adds a piece to the value that is arriving in a stream, or begins one.
-    pub(super) fn take_piece(
+    pub(in crate::replication) fn take_piece(
         &self,
         host: &dyn Host,
         stream: u64,
@@ -183,7 +183,7 @@ impl Replication {
     }
 
     /// Frees the pieces so far of the values that the replica will refuse.
-    pub(super) fn review(&self, stream: u64, arrivals: &mut Arrivals) {
+    pub(in crate::replication) fn review(&self, stream: u64, arrivals: &mut Arrivals) {
         for (name, entry) in &mut arrivals.values {
             if !self.slot_state(name.slot).lock().state().takes(stream) {
                 *entry = None;

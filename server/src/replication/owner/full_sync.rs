@@ -15,12 +15,12 @@ use forebay_cluster::state::SlotSet;
 use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use forebay_store::{Keyspace, SlotCursor};
 
-use super::effect::{LENGTH, MAX_RECORD, Record, Writer};
-use super::huge::{OutgoingValue, is_huge};
 use super::outbox::Shared;
 use super::peer::Peer;
-use super::slot_state::{Replica, SlotState, Stage};
-use super::{Host, Replication};
+use crate::replication::effect::huge::{OutgoingValue, is_huge};
+use crate::replication::effect::{LENGTH, MAX_RECORD, Record, Writer};
+use crate::replication::slots::state::{Replica, SlotState, Stage};
+use crate::replication::{Host, Replication};
 
 /// The number of slots that are sent to a peer in turns, so that a large slot does not delay the
 /// other slots.
@@ -42,20 +42,20 @@ const BYTES_PER_STEP: usize = 4 * 1024;
 const MAX_QUEUED: usize = 4 * 1024 * 1024;
 
 /// The full syncs under way to a peer.
-pub(super) struct FullSyncs<'p> {
+pub(in crate::replication) struct FullSyncs<'p> {
     peer: &'p Arc<Peer>,
     slots: VecDeque<u16>,
     buffer: Vec<u8>,
 }
 
 impl<'p> FullSyncs<'p> {
-    pub(super) fn new(peer: &'p Arc<Peer>) -> Self {
+    pub(in crate::replication) fn new(peer: &'p Arc<Peer>) -> Self {
         FullSyncs { peer, slots: VecDeque::new(), buffer: Vec::new() }
     }
 
     /// Puts some entries into the outbox if it has room. Returns true if another call is needed,
     /// because the outbox has no room or entries remain to be sent.
-    pub(super) fn step(&mut self, replication: &Replication, host: &dyn Host) -> bool {
+    pub(in crate::replication) fn step(&mut self, replication: &Replication, host: &dyn Host) -> bool {
         if self.slots.is_empty() && !self.peer.has_requested() {
             return false;
         }

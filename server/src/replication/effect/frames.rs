@@ -2,11 +2,11 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::effect::{LENGTH, MAX_RECORD, MalformedRecord};
+use crate::replication::effect::{LENGTH, MAX_RECORD, MalformedRecord};
 
 /// Reassembles records. Most records are complete in one frame, and are returned without a copy.
 #[derive(Default)]
-pub(super) struct Assembler {
+pub(in crate::replication) struct Assembler {
     /// The received part of an incomplete record, including the length before it. The buffer grows
     /// only as bytes arrive, because the announced length may be wrong.
     begun: BytesMut,
@@ -17,7 +17,7 @@ impl Assembler {
     ///
     /// # Errors
     /// When the announced length is 0 or above the limit.
-    pub(super) fn next(&mut self, frame: &mut Bytes) -> Result<Option<Bytes>, MalformedRecord> {
+    pub(in crate::replication) fn next(&mut self, frame: &mut Bytes) -> Result<Option<Bytes>, MalformedRecord> {
         if self.begun.is_empty()
             && let Some(whole) = record_length(frame)?.filter(|whole| *whole <= frame.len())
         {
@@ -49,7 +49,7 @@ impl Assembler {
 }
 
 /// The complete records at the beginning of `bytes`, without their lengths.
-pub(super) fn whole_records(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(in crate::replication) fn whole_records(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || Some(&bytes.split_off(..record_length(bytes).ok()??)?[LENGTH..]))
 }
 

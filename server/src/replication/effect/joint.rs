@@ -21,14 +21,14 @@ use forebay_store::Keyspace;
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
-use super::effect::{MAX_RECORD, Record, Rename, Writer};
-use super::outbox::Delivery;
-use super::outbox::Shared;
-use super::peer::Peer;
-use super::recording::{ChangedKey, HugeValues, write_changes, write_removals};
 use super::renames::{self, RenamedKeys};
-use super::slot_state::{Replica, SlotState};
-use super::{Recorded, Replication};
+use crate::replication::effect::{MAX_RECORD, Record, Rename, Writer};
+use crate::replication::owner::outbox::Delivery;
+use crate::replication::owner::outbox::Shared;
+use crate::replication::owner::peer::Peer;
+use crate::replication::owner::recording::{ChangedKey, HugeValues, write_changes, write_removals};
+use crate::replication::slots::state::{Replica, SlotState};
+use crate::replication::{Recorded, Replication};
 
 /// The changes of one slot.
 struct SlotChanges<'r, 'w> {
@@ -69,7 +69,7 @@ impl SlotChanges<'_, '_> {
 impl Replication {
     /// Sends changes of several slots. They are sorted by slot, because all threads must lock the
     /// slots in ascending order.
-    pub(super) fn record_joint(
+    pub(in crate::replication) fn record_joint(
         &self,
         keyspace: &mut Keyspace<'_>,
         changes: &[ChangedKey<'_>],

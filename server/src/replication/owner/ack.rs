@@ -10,16 +10,16 @@ use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
-use super::Replication;
 use super::outbox::Delivery;
 use super::peer::Peer;
-use super::slot_state::{Replica, SlotState};
+use crate::replication::Replication;
+use crate::replication::slots::state::{Replica, SlotState};
 
 /// Records of changes that a client has made or seen. The changes survive the loss of their owner
 /// as soon as replicas have processed these records. Empty if the slots have no replicas.
 #[derive(Clone, Debug, Default)]
 pub struct Recorded {
-    pub(super) marks: SmallVec<Mark, 2>,
+    pub(in crate::replication) marks: SmallVec<Mark, 2>,
     /// True if the changes are in the append-only log, and their reply must wait for its sync.
     pub awaits_disk: bool,
 }
@@ -34,16 +34,16 @@ const UNCHECKED_MARKS: usize = 64;
 
 /// While a write waits for a replica that does not respond, this is the time between two checks
 /// whether the cluster still counts that replica as in sync.
-pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
+pub(in crate::replication) const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The last record of one slot that one peer must process. A replica needs no mark if this node
 /// begins to send it the slot's effects only after this record. Its full sync then contains the
 /// record's change.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Mark {
+pub(in crate::replication) struct Mark {
     slot: u16,
     /// Identifies the period of this node's ownership in which the slot was written
-    /// ([`SlotState::tenure`](super::slot_state::SlotState::tenure)). If the slot has had another owner
+    /// ([`SlotState::tenure`](crate::replication::slots::state::SlotState::tenure)). If the slot has had another owner
     /// since, the replicas' present data may lack the write.
     tenure: u16,
     /// [`NO_PEER`] if no replica was sent the record, and none could be promoted.
@@ -155,7 +155,12 @@ impl Recorded {
     /// Adds the slot's last record for each replica that has been sent the record or can be
     /// promoted. `tickets` has the record's number for each replica of the slot, or `None` if it
     /// was not sent.
-    pub(super) fn note(&mut self, slot: u16, local: &SlotState, tickets: impl IntoIterator<Item = Option<u64>>) {
+    pub(in crate::replication) fn note(
+        &mut self,
+        slot: u16,
+        local: &SlotState,
+        tickets: impl IntoIterator<Item = Option<u64>>,
+    ) {
         let Some(tenure) = local.tenure() else { return };
         let mut has_mark = false;
         for (replica, ticket) in local.replicas.iter().zip(tickets) {
@@ -176,7 +181,7 @@ impl Recorded {
         }
     }
 
-    pub(super) fn add(&mut self, mark: Mark) {
+    pub(in crate::replication) fn add(&mut self, mark: Mark) {
         match self.marks.iter_mut().find(|known| known.is_of_same(&mark)) {
             Some(known) => known.replace(&mark),
             None => self.marks.push(mark),

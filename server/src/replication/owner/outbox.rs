@@ -24,14 +24,14 @@ use forebay_cluster::peer::{MAX_CONTENT, MAX_PIECE, inline};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::huge::OutgoingValue;
 use crate::base::budget;
 use crate::base::pieces::LONGEST_WAIT;
+use crate::replication::effect::huge::OutgoingValue;
 
 /// The most bytes that may wait for a peer. If more wait when a record is added, all are dropped
 /// and the stream to the peer ends. The next stream begins with the owner's position of each slot,
 /// and replicas at another position request a full sync.
-pub(super) const LIMIT: usize = 64 * 1024 * 1024;
+pub(in crate::replication) const LIMIT: usize = 64 * 1024 * 1024;
 
 /// With a small `maxmemory`, the limit still leaves room for the entries of full syncs.
 const LEAST_LIMIT: usize = 8 * 1024 * 1024;
@@ -44,7 +44,7 @@ const BACKPRESSURE_BYTES: usize = 8 * 1024 * 1024;
 /// bytes. The sender takes a smaller frame if no other is ready. Workers send and apply only
 /// smaller frames ([`inline`]), because full ones come from a backlog or a large value.
 /// With its last record, a frame usually fits into a block of 64 KiB.
-pub(super) const FRAME: usize = 60 * 1024;
+pub(in crate::replication) const FRAME: usize = 60 * 1024;
 
 /// Records of at least this many bytes are stored once, and shared by the outboxes of all peers.
 /// Smaller records are copied into each outbox.
@@ -70,7 +70,7 @@ const STREAK_PAUSE: Duration = Duration::from_millis(2);
 const _: () = assert!(4 * MAX_PIECE <= MAX_CONTENT);
 
 /// The records for one peer.
-pub(super) struct Outbox {
+pub(in crate::replication) struct Outbox {
     state: Mutex<State>,
     /// Wakes the task that sends the records. It has to act when there is a record to send, the
     /// records were dropped, a full sync was requested, or the peer was removed.
@@ -86,7 +86,7 @@ pub(super) struct Outbox {
 
 /// The time at which a record leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Delivery {
+pub(in crate::replication) enum Delivery {
     /// At the end of the worker's round.
     Urgent,
     /// The same, unless the worker is busy or the changes are a steady stream.
@@ -98,7 +98,7 @@ pub(super) enum Delivery {
 impl Delivery {
     /// The delivery for one replica, if this is the usual one.
     #[inline]
-    pub(super) fn for_replica(self, is_prompt: bool) -> Delivery {
+    pub(in crate::replication) fn for_replica(self, is_prompt: bool) -> Delivery {
         if is_prompt && self == Delivery::Batched { Delivery::Prompt } else { self }
     }
 }
@@ -150,7 +150,7 @@ struct LargeRecord {
 }
 
 /// One record or several, to be pushed to one or more peers.
-pub(super) struct Shared<'r> {
+pub(in crate::replication) struct Shared<'r> {
     /// The huge values that are sent before the records.
     values: &'r [Arc<OutgoingValue>],
     records: u64,
@@ -162,7 +162,7 @@ pub(super) struct Shared<'r> {
 impl<'r> Shared<'r> {
     /// `bytes` contains `records` records, each preceded by its length. Large records are moved out
     /// of `bytes`, which is then empty.
-    pub(super) fn new(bytes: &'r mut Vec<u8>, records: u64) -> Self {
+    pub(in crate::replication) fn new(bytes: &'r mut Vec<u8>, records: u64) -> Self {
         Shared::with_parts(Vec::new(), bytes, records)
     }
 
@@ -174,9 +174,9 @@ impl<'r> Shared<'r> {
         Shared { values: &[], records, parts, bytes }
     }
 
-    /// Sends these values in pieces before the record ([`super::huge`]).
+    /// Sends these values in pieces before the record ([`crate::replication::effect::huge`]).
     #[inline]
-    pub(super) fn after(self, values: &'r [Arc<OutgoingValue>]) -> Self {
+    pub(in crate::replication) fn after(self, values: &'r [Arc<OutgoingValue>]) -> Self {
         Shared { values, ..self }
     }
 
@@ -186,7 +186,7 @@ impl<'r> Shared<'r> {
 }
 
 impl Outbox {
-    pub(super) fn new() -> Outbox {
+    pub(in crate::replication) fn new() -> Outbox {
         let sender = Arc::<Sender>::default();
         let (state, generation, has_values) = Default::default();
         Outbox { state, waker: Arc::clone(&sender).into(), sender, generation, has_values }
@@ -195,12 +195,17 @@ impl Outbox {
     /// Adds records, and returns the number of the last one. The numbers count all records that
     /// were ever pushed to this outbox. Returns `None` if the generation is outdated, or the peer
     /// is too far behind.
-    pub(super) fn push(&self, generation: u64, record: &Shared<'_>) -> Option<u64> {
+    pub(in crate::replication) fn push(&self, generation: u64, record: &Shared<'_>) -> Option<u64> {
         self.push_as(generation, record, Delivery::Urgent)
     }
 
     /// As [`Self::push`], for a record that may not be urgent.
-    pub(super) fn push_as(&self, generation: u64, record: &Shared<'_>, delivery: Delivery) -> Option<u64> {
+    pub(in crate::replication) fn push_as(
+        &self,
+        generation: u64,
+        record: &Shared<'_>,
+        delivery: Delivery,
+    ) -> Option<u64> {
         let mut state = self.state.lock();
         if self.generation() != generation {
             return None;
@@ -222,7 +227,7 @@ impl Outbox {
     }
 
     /// Drops the records if they exceed the reduced budget.
-    pub(super) fn give_way(&self) {
+    pub(in crate::replication) fn give_way(&self) {
         let mut state = self.state.lock();
         if state.queued - state.largest() > budget::QUEUE.reduced().up_to(LIMIT).max(LEAST_LIMIT) {
             self.cut(&mut state);
@@ -305,12 +310,12 @@ impl Outbox {
     }
 
     /// The current generation.
-    pub(super) fn generation(&self) -> u64 {
+    pub(in crate::replication) fn generation(&self) -> u64 {
         self.generation.load(Acquire)
     }
 
     /// Drops all records and begins a new generation.
-    pub(super) fn restart(&self) -> u64 {
+    pub(in crate::replication) fn restart(&self) -> u64 {
         let mut state = self.state.lock();
         self.drop_records(&mut state);
         state.is_cut = false;
@@ -323,35 +328,35 @@ impl Outbox {
     }
 
     /// The number of records that have ever been pushed.
-    pub(super) fn pushed(&self) -> u64 {
+    pub(in crate::replication) fn pushed(&self) -> u64 {
         self.state.lock().pushed
     }
 
     /// The number of records that had ever been pushed when the current generation began.
-    pub(super) fn base(&self) -> u64 {
+    pub(in crate::replication) fn base(&self) -> u64 {
         self.state.lock().base
     }
 
-    pub(super) fn queued(&self) -> usize {
+    pub(in crate::replication) fn queued(&self) -> usize {
         self.state.lock().queued
     }
 
     /// True if the peer is far behind. Loaded values are then not sent, because they can be loaded
     /// again from the database.
-    pub(super) fn is_pressed(&self) -> bool {
+    pub(in crate::replication) fn is_pressed(&self) -> bool {
         self.queued() > BACKPRESSURE_BYTES.min(limit() / 2)
     }
 
     /// True if the records were dropped because the peer was too far behind. Nothing is sent then
     /// until [`Self::restart`].
-    pub(super) fn is_cut(&self) -> bool {
+    pub(in crate::replication) fn is_cut(&self) -> bool {
         self.state.lock().is_cut
     }
 
     /// Takes the next frame to send. If there is none, the next push wakes the sender. After the
     /// records were dropped ([`Self::is_cut`]), the result is `None` until [`Self::restart`]. The
     /// reason is that the current stream still counts its records from the former [`Self::base`].
-    pub(super) fn take(&self) -> Option<Bytes> {
+    pub(in crate::replication) fn take(&self) -> Option<Bytes> {
         let mut state = self.state.lock();
         let frame = if state.is_cut || state.timer().is_some() { None } else { state.take() };
         state.sender_waits = frame.is_none();
@@ -369,12 +374,12 @@ impl Outbox {
         if state.is_cut { None } else { state.values.pop_front() }
     }
 
-    pub(super) fn has_values(&self) -> bool {
+    pub(in crate::replication) fn has_values(&self) -> bool {
         !self.state.lock().values.is_empty()
     }
 
     /// Notes that a piece of a value was sent.
-    pub(super) fn note_piece(&self) {
+    pub(in crate::replication) fn note_piece(&self) {
         self.state.lock().values_moved_at = Some(Instant::now());
     }
 
@@ -408,12 +413,12 @@ impl Outbox {
     }
 
     /// Wakes the sender.
-    pub(super) fn wake(&self) {
+    pub(in crate::replication) fn wake(&self) {
         self.waker.wake_by_ref();
     }
 
     /// Waits until [`Self::wake`] or a push wakes the sender.
-    pub(super) async fn woken(&self) {
+    pub(in crate::replication) async fn woken(&self) {
         self.sender.0.notified().await;
     }
 }

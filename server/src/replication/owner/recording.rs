@@ -14,17 +14,17 @@ use forebay_cluster::state::SlotSet;
 use forebay_store::{Encoded, Garbage, Key, Keyspace, Store, ValueRef};
 use smallvec::SmallVec;
 
-use super::Replication;
 use super::ack::Recorded;
-use super::aof::AppendOnlyLog;
-use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
-use super::huge::OutgoingValue;
 use super::outbox::{Delivery, Shared};
-use super::renames;
-use super::replica_state::Event;
-use super::slot_state::{Replica, SlotState};
 use crate::base::changes::{KeyChange, Replay};
 use crate::base::guards::Guard;
+use crate::replication::Replication;
+use crate::replication::aof::AppendOnlyLog;
+use crate::replication::effect::huge::OutgoingValue;
+use crate::replication::effect::renames;
+use crate::replication::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
+use crate::replication::replica::state::Event;
+use crate::replication::slots::state::{Replica, SlotState};
 
 /// After a command, a value of up to this size is sent whole. For a larger value, the command is
 /// sent and replicas run it, if the command has one key and is less than half as long as the value.
@@ -45,14 +45,14 @@ thread_local! {
 
 /// A changed key, with the changes that the commands of one run have made to it.
 #[derive(Clone, Copy)]
-pub(super) struct ChangedKey<'c> {
-    pub(super) key: Key<'c>,
+pub(in crate::replication) struct ChangedKey<'c> {
+    pub(in crate::replication) key: Key<'c>,
     /// If this is empty, the whole value is sent.
-    pub(super) changes: &'c [KeyChange<'c>],
+    pub(in crate::replication) changes: &'c [KeyChange<'c>],
 }
 
 /// The huge values that a record lacks, because they are sent in pieces before it.
-pub(super) type HugeValues = Vec<Arc<OutgoingValue>>;
+pub(in crate::replication) type HugeValues = Vec<Arc<OutgoingValue>>;
 
 /// The part of an entry that its effect lacks.
 enum Rest {
@@ -336,7 +336,7 @@ impl Replication {
 }
 
 /// Writes the changes of one slot as one record, without the values of `limit` bytes or more.
-pub(super) fn write_changes<'c>(
+pub(in crate::replication) fn write_changes<'c>(
     keyspace: &mut Keyspace<'_>,
     (slot, sequence): (u16, u64),
     changes: impl Iterator<Item = ChangedKey<'c>>,
@@ -367,7 +367,11 @@ pub(super) fn write_changes<'c>(
 
 /// Writes the removal of the changed keys of one slot. As for a single key, changes that are too
 /// long for a record remove their keys from the replicas.
-pub(super) fn write_removals(changes: &[ChangedKey<'_>], (slot, sequence): (u16, u64), record: &mut Vec<u8>) {
+pub(in crate::replication) fn write_removals(
+    changes: &[ChangedKey<'_>],
+    (slot, sequence): (u16, u64),
+    record: &mut Vec<u8>,
+) {
     let keys = changes.iter().map(|change| change.key);
     let effects = keys.map(|key| Effect::Remove { db: key.db(), key: key.bytes() }).collect();
     Record::Effect { slot, sequence, effect: Effect::Together { effects } }.write(record);
@@ -447,7 +451,7 @@ fn is_larger_than(value: ValueRef<'_>, limit: usize) -> bool {
     !matches!(value, ValueRef::String(_)) && value.size() > most || value.content_bytes(most) > limit
 }
 
-pub(super) fn with_scratch<R>(act: impl FnOnce(&mut Vec<u8>) -> R) -> R {
+pub(in crate::replication) fn with_scratch<R>(act: impl FnOnce(&mut Vec<u8>) -> R) -> R {
     let mut scratch = SCRATCH.take();
     scratch.clear();
     let result = act(&mut scratch);

@@ -10,75 +10,75 @@ use forebay_cluster::state::Position;
 use forebay_store::{Keyspace, SlotCursor};
 use smallvec::SmallVec;
 
-use super::backlog::Address;
-use super::effect::{Lag, Record};
-use super::outbox::{Delivery, Shared};
-use super::peer::Peer;
-use super::read_leases::SlotReaders;
-use super::replica_state::{ApplyError, Entries, Event, Outcome, ReplicaState, SlotRole, next};
-use super::resync::Resync;
+use crate::replication::catch_up::backlog::Address;
+use crate::replication::effect::{Lag, Record};
+use crate::replication::owner::outbox::{Delivery, Shared};
+use crate::replication::owner::peer::Peer;
+use crate::replication::read_leases::SlotReaders;
+use crate::replication::replica::resync::Resync;
+use crate::replication::replica::state::{ApplyError, Entries, Event, Outcome, ReplicaState, SlotRole, next};
 
 /// The replication state of one slot. It has its own lock. Code that also uses the slot's entries
 /// locks the shard first.
 #[derive(Default)]
-pub(super) struct SlotState {
+pub(in crate::replication) struct SlotState {
     /// Only [`Self::apply`] and [`Self::note`] change it.
     state: ReplicaState,
     /// This node's data of the slot is at this position or newer. The position has its default
     /// value if the data was never complete.
-    pub(super) position: Position,
+    pub(in crate::replication) position: Position,
     /// The owner's position during a full sync. It advances with each effect, and becomes `position` at the end.
-    pub(super) sync_position: Position,
+    pub(in crate::replication) sync_position: Position,
     /// The keys that have arrived, in the state [`ReplicaState::Resyncing`].
-    pub(super) resync: Option<Box<Resync>>,
+    pub(in crate::replication) resync: Option<Box<Resync>>,
     /// The data with which this node has become the owner. `None` if it had none.
-    pub(super) takeover: Option<Takeover>,
+    pub(in crate::replication) takeover: Option<Takeover>,
     /// The slot's latest effect in the backlog.
-    pub(super) last_effect: Address,
+    pub(in crate::replication) last_effect: Address,
     /// The replicas on other nodes, if this node owns the slot.
-    pub(super) replicas: Vec<Replica>,
+    pub(in crate::replication) replicas: Vec<Replica>,
     /// The replicas that answer the slot's reads, if this node owns it.
-    pub(super) readers: Option<Box<SlotReaders>>,
+    pub(in crate::replication) readers: Option<Box<SlotReaders>>,
     /// The cluster can promote this node's replica.
-    pub(super) is_in_sync: bool,
+    pub(in crate::replication) is_in_sync: bool,
 }
 
 /// A new owner's data of a slot.
 #[derive(Clone, Copy)]
-pub(super) struct Takeover {
+pub(in crate::replication) struct Takeover {
     /// The position under the former owner.
-    pub(super) from: Position,
+    pub(in crate::replication) from: Position,
     /// False if the data may differ from that of other replicas at this position.
-    pub(super) is_exact: bool,
+    pub(in crate::replication) is_exact: bool,
 }
 
 /// A replica on another node, as the slot's owner sees it.
-pub(super) struct Replica {
-    pub(super) peer: Arc<Peer>,
+pub(in crate::replication) struct Replica {
+    pub(in crate::replication) peer: Arc<Peer>,
     /// The cluster counts it among the in-sync replicas, so it can be promoted.
-    pub(super) in_sync: bool,
+    pub(in crate::replication) in_sync: bool,
     /// This node has proposed that the cluster counts the replica as in sync. The cluster may have
     /// accepted this before this node learns of it.
-    pub(super) is_proposed: bool,
+    pub(in crate::replication) is_proposed: bool,
     /// The epoch of the cluster state for which [`SlotState::attach`] last added the replica.
-    pub(super) assigned_at: u64,
+    pub(in crate::replication) assigned_at: u64,
     /// The generation of the peer's outbox to which this replica's records belong. A new generation
     /// begins when the outbox drops its records.
     generation: u64,
     /// The number of the last `Follow`, `Begin` or `Continue` record that it was sent.
-    pub(super) offered: u64,
+    pub(in crate::replication) offered: u64,
     /// The number of the last record of the slot that it was sent.
-    pub(super) last_sent: Cell<u64>,
+    pub(in crate::replication) last_sent: Cell<u64>,
     /// The owner has sent the replica the removal of an entry that the owner keeps
-    /// ([`Replication::record_fill`](super::Replication::record_fill)). So their digests differ,
+    /// ([`Replication::record_fill`](crate::replication::Replication::record_fill)). So their digests differ,
     /// and the owner sends this replica no digests until its next full sync.
     skips_digests: bool,
-    pub(super) stage: Stage,
+    pub(in crate::replication) stage: Stage,
 }
 
 /// The progress of a replica's synchronization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(in crate::replication) enum Stage {
     /// The replica is complete as soon as it has processed record `from`. If it has diverged, it
     /// requests a full sync before it acknowledges this record.
     Following { from: u64 },
@@ -92,13 +92,13 @@ pub(super) enum Stage {
 
 impl Replica {
     /// True if the slot's effects are sent to this replica.
-    pub(super) fn is_sent_effects(&self) -> bool {
+    pub(in crate::replication) fn is_sent_effects(&self) -> bool {
         matches!(self.stage, Stage::Following { .. } | Stage::Syncing { .. })
     }
 
     /// True if this replica can be promoted, as far as this node knows. Writes that must survive a
     /// failover wait for it.
-    pub(super) fn can_be_promoted(&self) -> bool {
+    pub(in crate::replication) fn can_be_promoted(&self) -> bool {
         self.in_sync || self.is_proposed
     }
 
@@ -109,11 +109,11 @@ impl Replica {
     }
 
     /// The generation of the peer's outbox to which this replica's records belong.
-    pub(super) fn generation(&self) -> u64 {
+    pub(in crate::replication) fn generation(&self) -> u64 {
         self.generation
     }
 
-    pub(super) fn push(&self, record: &Shared<'_>) -> Option<u64> {
+    pub(in crate::replication) fn push(&self, record: &Shared<'_>) -> Option<u64> {
         self.push_as(record, Delivery::Urgent)
     }
 
@@ -122,25 +122,25 @@ impl Replica {
     }
 
     /// True if the replica is complete, and has processed record `ticket`.
-    pub(super) fn has_processed(&self, ticket: u64) -> bool {
+    pub(in crate::replication) fn has_processed(&self, ticket: u64) -> bool {
         let Stage::Following { from } = self.stage else { return false };
         self.peer.processed() >= from.max(ticket) && !self.is_outdated()
     }
 
     /// True if the replica is complete, and has processed all records of the slot.
-    pub(super) fn has_all(&self) -> bool {
+    pub(in crate::replication) fn has_all(&self) -> bool {
         self.has_processed(self.last_sent.get())
     }
 
     /// The record after which [`Self::has_processed`] is true for `ticket`. `None` if the replica
     /// needs a new `Follow` or a full sync first.
-    pub(super) fn complete_after(&self, ticket: u64) -> Option<u64> {
+    pub(in crate::replication) fn complete_after(&self, ticket: u64) -> Option<u64> {
         let Stage::Following { from } = self.stage else { return None };
         (!self.is_outdated()).then(|| from.max(ticket))
     }
 
     /// True if the replica is complete, or will be when it has processed the records under way.
-    pub(super) fn is_following(&self) -> bool {
+    pub(in crate::replication) fn is_following(&self) -> bool {
         self.complete_after(0).is_some()
     }
 
@@ -161,14 +161,14 @@ impl Replica {
     /// Notes that the replica has refused a record of the slot. The replica accepts no further
     /// records of the slot until the next `Follow`. If a newer `Follow` or `Begin` is already under
     /// way, the refusal is outdated and is ignored.
-    pub(super) fn refuse(&mut self, record: u64) {
+    pub(in crate::replication) fn refuse(&mut self, record: u64) {
         if record >= self.offered {
             self.stage = Stage::Refused;
         }
     }
 
     /// Requests a full sync of the slot for this replica.
-    pub(super) fn request_sync(&mut self, slot: u16) {
+    pub(in crate::replication) fn request_sync(&mut self, slot: u16) {
         if !matches!(self.stage, Stage::SyncRequested) {
             self.stage = Stage::SyncRequested;
             self.peer.request_sync(slot);
@@ -176,7 +176,7 @@ impl Replica {
     }
 
     /// Requests a partial sync of the slot, unless this answer to `record` is outdated.
-    pub(super) fn request_catch_up(&mut self, slot: u16, record: u64, lag: Lag) {
+    pub(in crate::replication) fn request_catch_up(&mut self, slot: u16, record: u64, lag: Lag) {
         if record >= self.offered && matches!(self.stage, Stage::Following { .. }) {
             self.stage = Stage::SyncRequested;
             self.peer.request_catch_up(slot, lag);
@@ -186,22 +186,22 @@ impl Replica {
 
 impl SlotState {
     #[inline]
-    pub(super) fn state(&self) -> &ReplicaState {
+    pub(in crate::replication) fn state(&self) -> &ReplicaState {
         &self.state
     }
 
     #[inline]
-    pub(super) fn role(&self) -> SlotRole {
+    pub(in crate::replication) fn role(&self) -> SlotRole {
         self.state.role()
     }
 
     #[inline]
-    pub(super) fn is_owner(&self) -> bool {
+    pub(in crate::replication) fn is_owner(&self) -> bool {
         matches!(self.state, ReplicaState::Owner { .. })
     }
 
     /// Moves to the state after `event`, and empties the slot if the transition says so.
-    pub(super) fn apply(&mut self, keyspace: &mut Keyspace<'_>, slot: u16, event: Event) -> Outcome {
+    pub(in crate::replication) fn apply(&mut self, keyspace: &mut Keyspace<'_>, slot: u16, event: Event) -> Outcome {
         let outcome = self.transition(event);
         if outcome == Ok(Entries::Discard) {
             (self.position, self.last_effect) = Default::default();
@@ -211,7 +211,7 @@ impl SlotState {
     }
 
     /// As [`Self::apply`], for an event that never empties the slot. Returns the rejection of a record.
-    pub(super) fn note(&mut self, event: Event) -> Option<ApplyError> {
+    pub(in crate::replication) fn note(&mut self, event: Event) -> Option<ApplyError> {
         let outcome = self.transition(event);
         debug_assert_ne!(outcome, Ok(Entries::Discard), "{event:?}");
         outcome.err()
@@ -227,34 +227,34 @@ impl SlotState {
     }
 
     #[cfg(test)]
-    pub(super) fn set_state(&mut self, state: ReplicaState) {
+    pub(in crate::replication) fn set_state(&mut self, state: ReplicaState) {
         self.state = state;
     }
 
     /// Identifies the present period in which this node owns the slot, by the last 16 bits of the
     /// epoch at which the period began. More bits would cost memory, because
-    /// [`Recorded`](super::Recorded) stores many tenures. Two periods are confused only if they
+    /// [`Recorded`](crate::replication::Recorded) stores many tenures. Two periods are confused only if they
     /// began a multiple of 65,536 epochs apart.
-    pub(super) fn tenure(&self) -> Option<u16> {
+    pub(in crate::replication) fn tenure(&self) -> Option<u16> {
         match self.state {
             ReplicaState::Owner { since, .. } => Some(since as u16),
             _ => None,
         }
     }
 
-    pub(super) fn replica(&mut self, number: NodeNumber) -> Option<&mut Replica> {
+    pub(in crate::replication) fn replica(&mut self, number: NodeNumber) -> Option<&mut Replica> {
         self.replicas.iter_mut().find(|replica| replica.peer.number == number)
     }
 
     /// The epoch at which the former owner took the slot over, if replicas with all its changes have this
     /// owner's data.
-    pub(super) fn inherited(&self) -> Option<u64> {
+    pub(in crate::replication) fn inherited(&self) -> Option<u64> {
         let is_unchanged = |it: &Takeover| it.is_exact && it.from.sequence == self.position.sequence;
         self.takeover.filter(is_unchanged).map(|it| it.from.epoch)
     }
 
     /// Advances the owner's position by one effect, and returns the effect's sequence number.
-    pub(super) fn next_sequence(&mut self) -> u64 {
+    pub(in crate::replication) fn next_sequence(&mut self) -> u64 {
         self.position.sequence += 1;
         self.position.sequence
     }
@@ -262,7 +262,7 @@ impl SlotState {
     /// True if the replica at `reader` may show the slot's present state when it has read the
     /// records under way. That state must survive the owner: `needed` replicas in sync must have
     /// it.
-    pub(super) fn is_readable_at(&self, reader: NodeNumber, needed: usize) -> bool {
+    pub(in crate::replication) fn is_readable_at(&self, reader: NodeNumber, needed: usize) -> bool {
         let in_sync = || self.replicas.iter().filter(|replica| replica.in_sync);
         let is_reader = |replica: &Replica| replica.peer.number == reader;
         let has_all = |replica: &&Replica| is_reader(replica) || replica.has_all();
@@ -271,7 +271,7 @@ impl SlotState {
     }
 
     /// True if any replica is far behind.
-    pub(super) fn is_pressed(&self) -> bool {
+    pub(in crate::replication) fn is_pressed(&self) -> bool {
         self.replicas.iter().any(|replica| replica.is_sent_effects() && replica.peer.outbox.is_pressed())
     }
 
@@ -279,7 +279,7 @@ impl SlotState {
     /// with the record's number, or with `None` if the replica does not get the record. `usual` is the
     /// delivery for all but the prompt replica.
     #[inline]
-    pub(super) fn send(&self, record: Shared<'_>, usual: Delivery, mut sent: impl FnMut(Option<u64>)) {
+    pub(in crate::replication) fn send(&self, record: Shared<'_>, usual: Delivery, mut sent: impl FnMut(Option<u64>)) {
         let prompt = self.prompt_replica();
         for replica in &self.replicas {
             let delivery = usual.for_replica(prompt == Some(replica.peer.number));
@@ -289,14 +289,14 @@ impl SlotState {
 
     /// The replica that gets a lone change at once.
     #[inline]
-    pub(super) fn prompt_replica(&self) -> Option<NodeNumber> {
+    pub(in crate::replication) fn prompt_replica(&self) -> Option<NodeNumber> {
         let candidates = self.replicas.iter().filter(|replica| replica.in_sync && replica.is_sent_effects());
         candidates.map(|replica| replica.peer.rank()).min().map(|(_, number)| number)
     }
 
     /// Sends a digest to each replica that should have the owner's data when it has processed the
     /// records under way.
-    pub(super) fn send_digest(&mut self, record: &mut Vec<u8>) {
+    pub(in crate::replication) fn send_digest(&mut self, record: &mut Vec<u8>) {
         let record = Shared::new(record, 1);
         let is_alike = |replica: &&Replica| matches!(replica.stage, Stage::Following { .. }) && !replica.skips_digests;
         for replica in self.replicas.iter().filter(is_alike) {
@@ -307,7 +307,7 @@ impl SlotState {
     /// Sends no digests to the present replicas until their next full syncs. Call this before the
     /// replicas are sent the removal of an entry that the owner keeps. They learn that they lack
     /// entries.
-    pub(super) fn skip_digests(&mut self, slot: u16) {
+    pub(in crate::replication) fn skip_digests(&mut self, slot: u16) {
         let untold = |replica: &&Replica| replica.is_sent_effects() && !replica.skips_digests;
         for replica in self.replicas.iter().filter(untold) {
             let mut record = Record::ReplicaIncomplete { slot }.encode();
@@ -355,7 +355,7 @@ impl SlotState {
     }
 
     /// Sends `Follow` again after the replica's outbox was restarted.
-    pub(super) fn reattach(&mut self, slot: u16, number: NodeNumber) {
+    pub(in crate::replication) fn reattach(&mut self, slot: u16, number: NodeNumber) {
         if let Some(replica) = self.replica(number) {
             replica.generation = replica.peer.outbox.generation();
             self.follow(slot, number);
@@ -364,7 +364,7 @@ impl SlotState {
 
     /// Sends `Follow` again to replicas that refused this slot. Most have refused because one of
     /// the two nodes did not know the latest cluster state yet.
-    pub(super) fn offer_again(&mut self, slot: u16) {
+    pub(in crate::replication) fn offer_again(&mut self, slot: u16) {
         let refused = |replica: &&Replica| replica.stage == Stage::Refused && !replica.is_outdated();
         let numbers: SmallVec<NodeNumber, 2> =
             self.replicas.iter().filter(refused).map(|replica| replica.peer.number).collect();
@@ -376,12 +376,12 @@ impl SlotState {
         self.replicas.iter().filter(|replica| replica.stage == Stage::Refused).map(|replica| replica.assigned_at).min()
     }
 
-    pub(super) fn detach(&mut self, number: NodeNumber) {
+    pub(in crate::replication) fn detach(&mut self, number: NodeNumber) {
         self.replicas.retain(|replica| replica.peer.number != number);
     }
 
     /// Begins a full sync.
-    pub(super) fn begin(&mut self, slot: u16, number: NodeNumber) {
+    pub(in crate::replication) fn begin(&mut self, slot: u16, number: NodeNumber) {
         let position = self.position;
         let Some(replica) = self.replica(number) else { return };
         let mut record = Record::Begin { slot, assigned_at: replica.assigned_at, position }.encode();
@@ -393,7 +393,7 @@ impl SlotState {
     }
 
     /// Ends a full sync.
-    pub(super) fn end(&mut self, slot: u16, number: NodeNumber) {
+    pub(in crate::replication) fn end(&mut self, slot: u16, number: NodeNumber) {
         let position = self.position;
         let Some(replica) = self.replica(number) else { return };
         let mut record = Record::End { slot, position }.encode();
@@ -404,7 +404,7 @@ impl SlotState {
     }
 
     /// Sends entries of a full sync.
-    pub(super) fn send_entries(&mut self, number: NodeNumber, entries: Shared<'_>) {
+    pub(in crate::replication) fn send_entries(&mut self, number: NodeNumber, entries: Shared<'_>) {
         if let Some(replica) = self.replica(number) {
             replica.push(&entries);
         }

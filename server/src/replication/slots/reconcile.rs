@@ -8,11 +8,11 @@ use forebay_cluster::NodeNumber;
 use forebay_cluster::state::{ClusterState, Position, Slot, SlotSet};
 use forebay_store::{Garbage, Keyspace};
 
-use super::peer::Peer;
-use super::replica_state::{Event, Missed, SlotRole};
-use super::slot_state::{Replica, SlotState, Takeover};
-use super::{Host, Replication};
+use super::state::{Replica, SlotState, Takeover};
 use crate::base::guards::Guard;
+use crate::replication::owner::peer::Peer;
+use crate::replication::replica::state::{Event, Missed, SlotRole};
+use crate::replication::{Host, Replication};
 
 impl Replication {
     /// Applies a cluster state. `old` is the state that was applied before. For each slot that has

@@ -53,7 +53,7 @@ use ReplicaState::{
 /// - `reported` is the stream whose sender knows that this node skips its records of the slot.
 /// - `is_behind` is true if the replica is known or likely to lack effects, and no sync has ended since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum ReplicaState {
+pub(in crate::replication) enum ReplicaState {
     Away { reported: u64 },
     Vouched { marks: Marks, reported: u64 },
     Kept { data: RestoredData, reported: u64 },
@@ -69,19 +69,19 @@ pub(super) enum ReplicaState {
 }
 
 /// The stream number that stands for no stream.
-pub(super) const NO_STREAM: u64 = 0;
+pub(in crate::replication) const NO_STREAM: u64 = 0;
 
 /// A stream of the node that took the slot over in epoch `since`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Upstream {
-    pub(super) owner: NodeNumber,
-    pub(super) since: u64,
-    pub(super) stream: u64,
+pub(in crate::replication) struct Upstream {
+    pub(in crate::replication) owner: NodeNumber,
+    pub(in crate::replication) since: u64,
+    pub(in crate::replication) stream: u64,
 }
 
 /// How a slot's entries relate to its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Content {
+pub(in crate::replication) enum Content {
     /// The data was never complete, so it has no position. `lacks_entries` is as in [`Marks`].
     Incomplete { lacks_entries: bool },
     /// A full sync has begun and not ended, so some entries are newer than the position.
@@ -94,7 +94,7 @@ pub(super) enum Content {
 
 /// Two independent facts about data that has one position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Marks {
+pub(in crate::replication) struct Marks {
     /// The snapshot and the append-only log have this data.
     is_logged: bool,
     /// The owner has entries that this node has evicted, or was never sent. So digests are not compared.
@@ -103,7 +103,7 @@ pub(super) struct Marks {
 
 /// Restored data of a slot that no other node owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum RestoredData {
+pub(in crate::replication) enum RestoredData {
     /// The disk is being read, or was damaged.
     Loading {
         lacks_entries: bool,
@@ -138,7 +138,7 @@ pub enum SlotRole {
 
 /// Something that happens to a node's copy of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Event {
+pub(in crate::replication) enum Event {
     /// The cluster lists this node as the owner.
     Promoted { since: u64 },
     /// The cluster lists this node as a replica: in sync, or still syncing.
@@ -184,17 +184,17 @@ pub(super) enum Event {
 }
 
 /// The action that the caller of [`next`] takes on the entries, or the reason to skip the record.
-pub(super) type Outcome = Result<Entries, ApplyError>;
+pub(in crate::replication) type Outcome = Result<Entries, ApplyError>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Entries {
+pub(in crate::replication) enum Entries {
     Keep,
     Discard,
 }
 
 /// Why a replica did not apply a record. The owner learns of the first three reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ApplyError {
+pub(in crate::replication) enum ApplyError {
     /// The replica's data of the slot differs from the owner's.
     Diverged,
     /// The replica lacks effects, and may be able to catch up.
@@ -211,7 +211,7 @@ const KEEP: Outcome = Ok(Entries::Keep);
 const DISCARD: Outcome = Ok(Entries::Discard);
 
 /// The state after an event.
-pub(super) fn next(state: ReplicaState, event: Event) -> (ReplicaState, Outcome) {
+pub(in crate::replication) fn next(state: ReplicaState, event: Event) -> (ReplicaState, Outcome) {
     match event {
         Event::Promoted { since } => promote(state, since),
         Event::Assigned { owner, since, is_in_sync } => assign(state, owner, since, is_in_sync),
@@ -444,7 +444,7 @@ impl Default for ReplicaState {
 
 impl ReplicaState {
     #[inline]
-    pub(super) fn role(&self) -> SlotRole {
+    pub(in crate::replication) fn role(&self) -> SlotRole {
         match *self {
             Away { .. } | Vouched { .. } | Kept { .. } => SlotRole::Away,
             Owner { since, .. } => SlotRole::Owner { since },
@@ -461,19 +461,19 @@ impl ReplicaState {
 
     /// True if the replica applies the records of this stream.
     #[inline]
-    pub(super) fn takes(&self, stream: u64) -> bool {
+    pub(in crate::replication) fn takes(&self, stream: u64) -> bool {
         self.upstream().is_some_and(|upstream| upstream.stream == stream)
     }
 
     /// True during a full sync.
     #[inline]
-    pub(super) fn is_receiving(&self) -> bool {
+    pub(in crate::replication) fn is_receiving(&self) -> bool {
         matches!(self, Filling { .. } | Resyncing { .. })
     }
 
     /// True if the replica takes effects, and each one advances its position.
     #[inline]
-    pub(super) fn is_advancing(&self) -> bool {
+    pub(in crate::replication) fn is_advancing(&self) -> bool {
         matches!(self, Verifying { .. } | CatchingUp { .. } | Following { .. })
     }
 
@@ -483,7 +483,7 @@ impl ReplicaState {
         matches!(self, Verifying { upstream, .. } | CatchingUp { upstream, .. } if upstream.stream == stream)
     }
 
-    pub(super) fn is_behind(&self) -> bool {
+    pub(in crate::replication) fn is_behind(&self) -> bool {
         match *self {
             Away { .. } | Vouched { .. } | Owner { .. } | Following { .. } => false,
             Kept { data, .. } | Orphaned { data, .. } => matches!(data, RestoredData::Outdated { is_behind: true, .. }),
@@ -492,19 +492,19 @@ impl ReplicaState {
         }
     }
 
-    pub(super) fn is_restored(&self) -> bool {
+    pub(in crate::replication) fn is_restored(&self) -> bool {
         matches!(self, Kept { .. } | Orphaned { .. } | Restored { .. } | Verifying { .. })
     }
 
     /// The changes that restored data may lack.
-    pub(super) fn missed(&self) -> Option<Missed> {
+    pub(in crate::replication) fn missed(&self) -> Option<Missed> {
         match self.restored_data()? {
             RestoredData::Outdated { missed, .. } => Some(missed),
             RestoredData::Loading { .. } | RestoredData::Loaded(_) => None,
         }
     }
 
-    pub(super) fn content(&self) -> Content {
+    pub(in crate::replication) fn content(&self) -> Content {
         match *self {
             Away { .. } => Content::EMPTY,
             Owner { is_logged, .. } => Content::Exact(Marks { is_logged, lacks_entries: false }),
@@ -523,23 +523,23 @@ impl ReplicaState {
     }
 
     /// True if the data was complete at some time.
-    pub(super) fn has_position(&self) -> bool {
+    pub(in crate::replication) fn has_position(&self) -> bool {
         !matches!(self.content(), Content::Incomplete { .. })
     }
 
     /// True if the data equals that of each other replica at its position.
-    pub(super) fn is_exact(&self) -> bool {
+    pub(in crate::replication) fn is_exact(&self) -> bool {
         matches!(self.content(), Content::Exact(Marks { lacks_entries: false, .. })) && !self.is_restored()
     }
 
     /// True if the owner may have entries that this replica lacks.
-    pub(super) fn lacks_entries(&self) -> bool {
+    pub(in crate::replication) fn lacks_entries(&self) -> bool {
         self.content() == Content::Mixed || self.marks().lacks_entries
     }
 
     /// True if the snapshot and the append-only log have the data.
     #[inline]
-    pub(super) fn is_logged(&self) -> bool {
+    pub(in crate::replication) fn is_logged(&self) -> bool {
         match self {
             Following { marks, .. } => marks.is_logged,
             _ => self.marks().is_logged,

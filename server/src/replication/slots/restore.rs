@@ -1,15 +1,15 @@
 //! Slots whose data comes from this node's snapshot ([`crate::keyspace::snapshot`]).
 //!
 //! Restored data lacks the loaded entries and the records of write-behind. So it continues as a replica
-//! only after a partial sync has added these, and has compared the result ([`super::catch_up`]).
+//! only after a partial sync has added these, and has compared the result ([`crate::replication::catch_up`]).
 
 use std::sync::atomic::Ordering::{Relaxed, Release};
 
 use forebay_cluster::state::Position;
 use forebay_store::Keyspace;
 
-use super::Replication;
-use super::replica_state::{Content, Entries, Event, NO_STREAM};
+use crate::replication::Replication;
+use crate::replication::replica::state::{Content, Entries, Event, NO_STREAM};
 
 impl Replication {
     /// The position of the slot's data. The default if the data is incomplete, or a mix of two

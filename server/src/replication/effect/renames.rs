@@ -13,25 +13,25 @@
 //! 4. A replica that lacks a source even so skips the record, and requests a full sync of its slots.
 //!
 //! The log has the same records. It can be read for some slots only, so it then also reads the slots of
-//! their sources ([`super::aof::uses`]).
+//! their sources ([`crate::replication::aof::uses`]).
 
 use forebay_store::{Key, Keyspace, OwnedEntry, Presence};
 
-use super::Replication;
-use super::effect::{Record, Rename, SlotKey};
-use super::recording::ChangedKey;
 use crate::base::changes::{KeyChange, RenameKind, Replay};
+use crate::replication::Replication;
+use crate::replication::effect::{Record, Rename, SlotKey};
+use crate::replication::owner::recording::ChangedKey;
 
 /// A rename that a command has made.
-pub(super) struct RenamedKeys<'c> {
-    pub(super) from: Key<'c>,
+pub(in crate::replication) struct RenamedKeys<'c> {
+    pub(in crate::replication) from: Key<'c>,
     to: Key<'c>,
     kind: RenameKind,
 }
 
 /// The renames that replicas can repeat, if they may be sent at all. The targets of the others get their
 /// whole values. `changes` must be in the order of the commands.
-pub(super) fn select<'c>(changes: &mut [KeyChange<'c>], may_send: bool) -> Vec<RenamedKeys<'c>> {
+pub(in crate::replication) fn select<'c>(changes: &mut [KeyChange<'c>], may_send: bool) -> Vec<RenamedKeys<'c>> {
     let mut renames = Vec::new();
     for at in 0..changes.len() {
         let Replay::Renamed(from, kind) = changes[at].replay else { continue };
@@ -65,13 +65,13 @@ pub(super) fn rest_of<'c>(changed: &ChangedKey<'c>) -> Option<ChangedKey<'c>> {
 }
 
 #[inline]
-pub(super) fn is_rename(change: &KeyChange<'_>) -> bool {
+pub(in crate::replication) fn is_rename(change: &KeyChange<'_>) -> bool {
     matches!(change.replay, Replay::Renamed(..))
 }
 
 impl Rename<'_> {
     /// The entry for the target. The keyspace must have the source's slot.
-    pub(super) fn entry_in(&self, keyspace: &mut Keyspace<'_>) -> Option<OwnedEntry> {
+    pub(in crate::replication) fn entry_in(&self, keyspace: &mut Keyspace<'_>) -> Option<OwnedEntry> {
         let from = self.from.key_in(keyspace);
         match self.kind {
             RenameKind::Move => keyspace.take(&from),
@@ -85,7 +85,7 @@ impl<'r> SlotKey<'r> {
         SlotKey { slot: key.slot(), db: key.db(), name: key.bytes() }
     }
 
-    pub(super) fn key_in(&self, keyspace: &Keyspace<'_>) -> Key<'r> {
+    pub(in crate::replication) fn key_in(&self, keyspace: &Keyspace<'_>) -> Key<'r> {
         keyspace.key(self.db, self.slot, self.name)
     }
 }
@@ -94,7 +94,7 @@ impl Replication {
     /// Applies the renames of a record whose slots are locked. Returns false, and changes nothing, if the
     /// replica cannot apply all of them.
     #[cold]
-    pub(super) fn apply_renames(
+    pub(in crate::replication) fn apply_renames(
         &self,
         keyspace: &mut Keyspace<'_>,
         stream: u64,

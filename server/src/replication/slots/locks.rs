@@ -12,11 +12,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::slot_state::SlotState;
+use super::state::SlotState;
 use crate::base::slot_array::SlotArray;
 
 #[derive(Default)]
-pub(super) struct SlotStates {
+pub(in crate::replication) struct SlotStates {
     states: SlotArray<Mutex<SlotState>>,
     /// For each slot, a number of replicas that are known to hold all its changes.
     holders: SlotArray<AtomicU8>,
@@ -24,21 +24,21 @@ pub(super) struct SlotStates {
 
 /// The lock of one slot's state.
 #[derive(Clone, Copy)]
-pub(super) struct SlotLock<'l> {
+pub(in crate::replication) struct SlotLock<'l> {
     local: &'l Mutex<SlotState>,
     holders: &'l AtomicU8,
 }
 
 impl SlotStates {
     #[inline]
-    pub(super) fn get(&self, slot: u16) -> SlotLock<'_> {
+    pub(in crate::replication) fn get(&self, slot: u16) -> SlotLock<'_> {
         SlotLock { local: &self.states[usize::from(slot)], holders: &self.holders[usize::from(slot)] }
     }
 }
 
 impl<'l> SlotLock<'l> {
     #[inline]
-    pub(super) fn lock(self) -> MutexGuard<'l, SlotState> {
+    pub(in crate::replication) fn lock(self) -> MutexGuard<'l, SlotState> {
         let local = self.local.lock();
         // An unconditional write would take the table's cache line away from other workers.
         if self.holders.load(Relaxed) != 0 {
@@ -50,7 +50,7 @@ impl<'l> SlotLock<'l> {
     /// Locks the slot's state, unless `needed` in-sync replicas hold all its changes. The caller
     /// has read the slot under its shard's lock, which orders this call after those changes.
     #[inline]
-    pub(super) fn lock_unless_held_by(self, needed: usize) -> Option<MutexGuard<'l, SlotState>> {
+    pub(in crate::replication) fn lock_unless_held_by(self, needed: usize) -> Option<MutexGuard<'l, SlotState>> {
         if usize::from(self.holders.load(Relaxed)) >= needed {
             return None;
         }
@@ -63,7 +63,7 @@ impl<'l> SlotLock<'l> {
     }
 
     #[inline]
-    pub(super) fn prefetch(self) {
+    pub(in crate::replication) fn prefetch(self) {
         forebay_store::prefetch_value(self.local);
     }
 }

@@ -19,7 +19,7 @@ use forebay_store::{Key, Keyspace, SlotCursor, Store};
 /// The keys that have arrived. For a slot of a million keys this takes about 16 MB during the full
 /// sync.
 #[derive(Default)]
-pub(super) struct Resync {
+pub(in crate::replication) struct Resync {
     hasher: foldhash::quality::RandomState,
     /// For each entry, a hash of its database and key. If two entries have the same hash, an entry
     /// that the owner does not have may stay. Even with a million keys in the slot, this happens in
@@ -37,33 +37,33 @@ pub(super) struct Resync {
 impl Resync {
     /// Notes that the replica now has the owner's entry of this key, or has none because the owner
     /// has none.
-    pub(super) fn add(&mut self, key: &Key<'_>) {
+    pub(in crate::replication) fn add(&mut self, key: &Key<'_>) {
         let hash = self.hash(key);
         self.received.insert(hash);
         self.skipped.remove(&(key.db(), hash));
     }
 
     /// Notes that the owner and the replica have removed all entries of the database.
-    pub(super) fn flush(&mut self, db: u16) {
+    pub(in crate::replication) fn flush(&mut self, db: u16) {
         self.skipped.retain(|(other, _)| *other != db);
         self.flushed.insert(db);
     }
 
     /// Notes that a command on this key was skipped, because the key's entry has not arrived.
-    pub(super) fn skip(&mut self, key: &Key<'_>) {
+    pub(in crate::replication) fn skip(&mut self, key: &Key<'_>) {
         self.skipped.insert((key.db(), self.hash(key)));
     }
 
     /// False if a command on a key was skipped, and the key's entry has not arrived since. The
     /// command may have created the entry after the owner had sent this part of the slot.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(in crate::replication) fn is_complete(&self) -> bool {
         self.skipped.is_empty()
     }
 
     /// True if the key's entry has arrived, or its database was flushed. If neither is the case,
     /// and the owner has had the entry since the full sync began, it will arrive with all changes
     /// made so far.
-    pub(super) fn contains(&self, key: &Key<'_>) -> bool {
+    pub(in crate::replication) fn contains(&self, key: &Key<'_>) -> bool {
         self.flushed.contains(&key.db()) || self.received.contains(&self.hash(key))
     }
 
@@ -72,7 +72,7 @@ impl Resync {
     }
 
     /// Ends the full sync: removes the entries that the owner does not have.
-    pub(super) fn finish(self, store: &Store, keyspace: &mut Keyspace<'_>, slot: u16) {
+    pub(in crate::replication) fn finish(self, store: &Store, keyspace: &mut Keyspace<'_>, slot: u16) {
         let mut left = Vec::new();
         let _end = keyspace.visit_slot(slot, SlotCursor::default(), &mut |stored| {
             if !self.contains(&store.key(stored.db(), slot, stored.key())) {

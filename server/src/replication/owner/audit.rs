@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::{DigestLimits, UnixMillis};
 
-use super::effect::Record;
-use super::{Host, Replication};
 use crate::base::beat;
+use crate::replication::effect::Record;
+use crate::replication::{Host, Replication};
 
 /// Every slot is compared once in this time.
 const FULL_PASS_TIME: Duration = Duration::from_secs(60);
@@ -25,7 +25,7 @@ const TIME_SLICE: Duration = Duration::from_millis(2);
 /// values or many keys with the same hash tag. All slots exceed them if the cluster has far more
 /// than 67 million keys or 16 GiB of values. Replicas of such slots still check the sequence
 /// numbers of effects, and the size of a value after each command.
-pub(super) const LIMITS: DigestLimits = DigestLimits { items: 4096, bytes: 1024 * 1024 };
+pub(in crate::replication) const LIMITS: DigestLimits = DigestLimits { items: 4096, bytes: 1024 * 1024 };
 
 /// Entries that expire within this time, in milliseconds, are not compared. The nodes' clocks
 /// differ slightly, so one node may remove such an entry before another.

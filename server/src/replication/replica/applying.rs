@@ -8,13 +8,13 @@ use forebay_cluster::state::Position;
 use forebay_resp::Args;
 use forebay_store::{DigestLimits, Key, Keyspace};
 
-use super::effect::{Effect, Record};
-use super::huge::Arrivals;
-use super::replica::Source;
-use super::replica_state::{ApplyError, Entries, Event, SlotRole, Upstream};
-use super::slot_state::SlotState;
-use super::{Host, Replication};
+use super::state::{ApplyError, Entries, Event, SlotRole, Upstream};
 use crate::base::guards::Guard;
+use crate::replication::effect::huge::Arrivals;
+use crate::replication::effect::{Effect, Record};
+use crate::replication::replica::Source;
+use crate::replication::slots::state::SlotState;
+use crate::replication::{Host, Replication};
 
 impl From<forebay_store::Malformed> for ApplyError {
     fn from(_: forebay_store::Malformed) -> Self {

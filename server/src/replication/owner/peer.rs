@@ -10,19 +10,19 @@ use forebay_cluster::NodeNumber;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::aof::PeerDisk;
-use super::effect::Lag;
 use super::outbox::{Delivery, Outbox};
+use crate::replication::aof::PeerDisk;
+use crate::replication::effect::Lag;
 
 /// The waiters of ended requests are removed from time to time: when there are twice as many
 /// waiters as after the last removal, plus this number.
 const MANY_WAITERS: usize = 1024;
 
-/// A node to which this node sends the changes of slots, as records ([`super::effect::Record`]).
-pub(super) struct Peer {
-    pub(super) number: NodeNumber,
-    pub(super) outbox: Outbox,
-    pub(super) disk: PeerDisk,
+/// A node to which this node sends the changes of slots, as records ([`crate::replication::effect::Record`]).
+pub(in crate::replication) struct Peer {
+    pub(in crate::replication) number: NodeNumber,
+    pub(in crate::replication) outbox: Outbox,
+    pub(in crate::replication) disk: PeerDisk,
     /// The number of the last record that the peer has processed.
     processed: AtomicU64,
     /// Slots for which the peer has requested a full sync.
@@ -30,7 +30,7 @@ pub(super) struct Peer {
     /// Slots for which the peer has requested a partial sync.
     lagging: Mutex<VecDeque<(u16, Lag)>>,
     /// The order in which peers were last too slow for a waiting request. 0 if this one never was.
-    pub(super) lateness: AtomicU64,
+    pub(in crate::replication) lateness: AtomicU64,
     /// Pairs of a record's number and a slot, in the order of the records. Once the peer has
     /// processed the record, its replica of the slot is complete, unless the peer has reported a
     /// failure.
@@ -53,7 +53,7 @@ struct Waiter {
 }
 
 impl Peer {
-    pub(super) fn new(number: NodeNumber) -> Peer {
+    pub(in crate::replication) fn new(number: NodeNumber) -> Peer {
         Peer {
             number,
             outbox: Outbox::new(),
@@ -70,12 +70,12 @@ impl Peer {
 
     /// Of a slot's replicas, those with the lowest ranks get its changes first.
     #[inline]
-    pub(super) fn rank(&self) -> (u64, NodeNumber) {
+    pub(in crate::replication) fn rank(&self) -> (u64, NodeNumber) {
         (self.lateness.load(Relaxed), self.number)
     }
 
     /// The number of the last record that the peer has processed.
-    pub(super) fn processed(&self) -> u64 {
+    pub(in crate::replication) fn processed(&self) -> u64 {
         self.processed.load(Acquire)
     }
 
@@ -92,18 +92,18 @@ impl Peer {
 
     /// Notes that the peer's replica of the slot will be complete when the peer has processed this
     /// record.
-    pub(super) fn will_be_complete(&self, record: u64, slot: u16) {
+    pub(in crate::replication) fn will_be_complete(&self, record: u64, slot: u16) {
         self.completions.lock().push_back((record, slot));
     }
 
     /// Notes that the peer has requested a full sync of a slot, and wakes the task that sends it.
-    pub(super) fn request_sync(&self, slot: u16) {
+    pub(in crate::replication) fn request_sync(&self, slot: u16) {
         self.requested.lock().push_back(slot);
         self.outbox.wake();
     }
 
     /// As [`Self::request_sync`], for a partial sync.
-    pub(super) fn request_catch_up(&self, slot: u16, lag: Lag) {
+    pub(in crate::replication) fn request_catch_up(&self, slot: u16, lag: Lag) {
         self.lagging.lock().push_back((slot, lag));
         self.outbox.wake();
     }
@@ -122,7 +122,7 @@ impl Peer {
     }
 
     /// Drops the waiting records, the requested syncs and the expected completions.
-    pub(super) fn restart(&self) {
+    pub(in crate::replication) fn restart(&self) {
         self.requested.lock().clear();
         self.lagging.lock().clear();
         self.completions.lock().clear();
@@ -131,13 +131,13 @@ impl Peer {
     }
 
     /// Notes that the peer no longer has replicas of this node's slots.
-    pub(super) fn retire(&self) {
+    pub(in crate::replication) fn retire(&self) {
         self.is_retired.store(true, Relaxed);
         self.outbox.drop_values();
         self.outbox.wake();
     }
 
-    pub(super) fn is_retired(&self) -> bool {
+    pub(in crate::replication) fn is_retired(&self) -> bool {
         self.is_retired.load(Relaxed)
     }
 

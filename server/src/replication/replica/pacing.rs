@@ -12,7 +12,7 @@ use bytes::Bytes;
 use forebay_store::UnixMillis;
 
 /// The frame that asks for an acknowledgement.
-pub(super) const REQUEST: Bytes = Bytes::new();
+pub(in crate::replication) const REQUEST: Bytes = Bytes::new();
 
 /// The milliseconds after an acknowledgement in which further ones are held back. The next frame
 /// after that is acknowledged, so that sessions at the owner can forget their writes. Digests come
@@ -21,7 +21,7 @@ const ACK_INTERVAL_MS: u64 = 4;
 
 /// The acknowledgements of one stream.
 #[derive(Default)]
-pub(super) struct Pacing {
+pub(in crate::replication) struct Pacing {
     was_asked: bool,
     is_wanted: bool,
     /// The content and time of the last acknowledgement.
@@ -42,14 +42,14 @@ impl Pacing {
     }
 
     /// True if the replica must acknowledge now. It has processed this number of records.
-    pub(super) fn is_due(&self, records: u64, has_readers: bool, now: UnixMillis) -> bool {
+    pub(in crate::replication) fn is_due(&self, records: u64, has_readers: bool, now: UnixMillis) -> bool {
         let may_wait = self.was_asked && !self.is_wanted && !has_readers && !self.had_readers;
         let has_more = records > self.records && (!may_wait || now.abs_diff(self.sent_at) >= ACK_INTERVAL_MS);
         // The first reader is reported at once, so that the owner stops sending batches.
         has_more || has_readers && !self.had_readers
     }
 
-    pub(super) fn note_sent(&mut self, records: u64, has_readers: bool, now: UnixMillis) {
+    pub(in crate::replication) fn note_sent(&mut self, records: u64, has_readers: bool, now: UnixMillis) {
         (self.records, self.had_readers, self.sent_at) = (records, has_readers, now);
     }
 }

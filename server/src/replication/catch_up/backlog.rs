@@ -1,5 +1,5 @@
 //! The latest effects of this node's slots, from which a replica that is a little behind catches up
-//! ([`super::catch_up`]). Replicas keep them too, because any of them may become the owner.
+//! ([`crate::replication::catch_up`]). Replicas keep them too, because any of them may become the owner.
 //!
 //! The effects of each owner have their own *lane*. So the last effects of a dead owner stay until
 //! its slots have a successor, however much the other owners write meanwhile. Each effect points to
@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use forebay_cluster::NodeNumber;
 use parking_lot::{Mutex, RwLock};
 
-use super::effect::{LENGTH, Record};
-use super::frames::whole_records;
 use crate::base::budget::{self, Budget};
+use crate::replication::effect::frames::whole_records;
+use crate::replication::effect::{LENGTH, Record};
 
 /// The most bytes of this node's own effects, and of all other owners' together. That is a second of
 /// 100,000 small writes.
@@ -44,10 +44,10 @@ pub struct Backlog {
 /// The place of an effect: the number of its block times [`BLOCK`], plus its offset. The default is no
 /// place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Address(u64);
+pub(in crate::replication) struct Address(u64);
 
 #[derive(Default)]
-pub(super) struct Lane(Mutex<Blocks>);
+pub(in crate::replication) struct Lane(Mutex<Blocks>);
 
 #[derive(Default)]
 struct Blocks {
@@ -66,18 +66,18 @@ struct Block {
 impl Backlog {
     /// Keeps an effect of this node. `record` continues in `rest`. `last` is the slot's latest effect.
     #[inline]
-    pub(super) fn keep_own(&self, last: &mut Address, record: &[u8], rest: &[u8]) {
+    pub(in crate::replication) fn keep_own(&self, last: &mut Address, record: &[u8], rest: &[u8]) {
         self.keep(&self.own, last, [record, rest]);
     }
 
     /// Keeps an effect that a replica has applied. `record` lacks its length.
     #[inline]
-    pub(super) fn keep_applied(&self, lane: &Lane, last: &mut Address, record: &[u8]) {
+    pub(in crate::replication) fn keep_applied(&self, lane: &Lane, last: &mut Address, record: &[u8]) {
         self.keep(lane, last, [&(record.len() as u32).to_le_bytes(), record]);
     }
 
     /// The lane for the effects of another node.
-    pub(super) fn lane_of(&self, owner: NodeNumber) -> Arc<Lane> {
+    pub(in crate::replication) fn lane_of(&self, owner: NodeNumber) -> Arc<Lane> {
         let mut others = self.others.write();
         let lane = Arc::clone(others.entry(owner).or_default());
         self.other_count.store(others.len(), Relaxed);
@@ -87,19 +87,19 @@ impl Backlog {
     }
 
     /// Frees the lanes of owners that have left, unless a stream still uses them.
-    pub(super) fn retain_lanes(&self, is_member: impl Fn(NodeNumber) -> bool) {
+    pub(in crate::replication) fn retain_lanes(&self, is_member: impl Fn(NodeNumber) -> bool) {
         let mut others = self.others.write();
         others.retain(|owner, lane| is_member(*owner) || Arc::strong_count(lane) > 1);
         self.other_count.store(others.len(), Relaxed);
     }
 
     /// Drops the oldest effects that exceed the budget.
-    pub(super) fn trim(&self, budget: Budget) {
+    pub(in crate::replication) fn trim(&self, budget: Budget) {
         self.visit_lanes(|lane| drop(lane.0.lock().shrink_to(self.limit_of(lane, budget))));
     }
 
     /// Frees the blocks whose effects are all older than [`RETENTION_TIME`].
-    pub(super) fn expire(&self, now: Instant) {
+    pub(in crate::replication) fn expire(&self, now: Instant) {
         self.visit_lanes(|lane| {
             let mut blocks = lane.0.lock();
             let old = blocks.list.partition_point(|block| now.saturating_duration_since(block.begun) > RETENTION_TIME);
@@ -121,7 +121,13 @@ impl Backlog {
 
     /// The records of the slot with the sequence numbers from `after + 1` to `through`, the latest first.
     /// `last` must be the last of them. `None` if any is missing.
-    pub(super) fn effects(&self, slot: u16, mut last: Address, after: u64, through: u64) -> Option<Vec<Vec<u8>>> {
+    pub(in crate::replication) fn effects(
+        &self,
+        slot: u16,
+        mut last: Address,
+        after: u64,
+        through: u64,
+    ) -> Option<Vec<Vec<u8>>> {
         let others = self.others.read();
         let lanes = || std::iter::once(&self.own).chain(others.values().map(Arc::as_ref));
         let read = |sequence| {

@@ -14,14 +14,15 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::effect::{MalformedRecord, ReplicaReply};
-use super::frames::Assembler;
 use super::full_sync::FullSyncs;
 use super::outbox::FRAME;
 use super::peer::Peer;
-use super::read_leases::ReadLease;
-use super::{EffectStream, Host, Replication, pacing};
 use crate::base::guards::Guard;
+use crate::replication::effect::frames::Assembler;
+use crate::replication::effect::{MalformedRecord, ReplicaReply};
+use crate::replication::read_leases::ReadLease;
+use crate::replication::replica::pacing;
+use crate::replication::{EffectStream, Host, Replication};
 
 /// The pause before a stream is opened again, after it could not be opened or has ended. The pause
 /// doubles each time, up to the longest one. After a stream that lasted longer than
@@ -57,7 +58,7 @@ impl Replication {
     /// function takes the [`Peer`] itself and not its number. When a node leaves and returns, its
     /// number gets a new `Peer` with a stream of its own. A connection to the old `Peer` may open
     /// seconds later, and must not take records out of the new outbox.
-    pub(super) async fn send(&self, host: &dyn Host, peer: &Arc<Peer>, stream: EffectStream) {
+    pub(in crate::replication) async fn send(&self, host: &dyn Host, peer: &Arc<Peer>, stream: EffectStream) {
         if peer.is_retired() {
             return;
         }
