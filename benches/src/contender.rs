@@ -41,8 +41,6 @@ pub(crate) enum Kind {
         /// `None` for the default number.
         threads: Option<usize>,
     },
-    /// See [`crate::floor`].
-    Floor,
     Forebay {
         binary: PathBuf,
         threads: usize,
@@ -64,7 +62,6 @@ pub(crate) struct Contender {
     /// The server's name in the result tables.
     pub(crate) name: &'static str,
     wire: Wire,
-    is_floor: bool,
     address: SocketAddr,
     pub(crate) process: ServerProcess,
     /// The current data of the server.
@@ -111,7 +108,7 @@ impl Contender {
             (command, loopback(port))
         };
         let (process, address) = ServerProcess::start(name, command, |&address| wire::answers(address, wire))?;
-        Ok(Contender { name, wire, is_floor: matches!(kind, Kind::Floor), address, process, dataset: None })
+        Ok(Contender { name, wire, address, process, dataset: None })
     }
 
     pub(crate) fn wire(&self) -> Wire {
@@ -120,7 +117,7 @@ impl Contender {
 
     /// True if the server has the commands of the workload.
     pub(crate) fn runs(&self, workload: Workload) -> bool {
-        workload.is_on(self.wire) && (!self.is_floor || matches!(workload, Workload::Get | Workload::Set))
+        workload.is_on(self.wire)
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -187,7 +184,7 @@ impl Kind {
     pub(crate) fn wire(&self) -> Wire {
         match self {
             Kind::Memcached { .. } => Wire::Memcached,
-            Kind::Redis { .. } | Kind::Floor | Kind::Member { .. } | Kind::Forebay { .. } => Wire::Resp,
+            Kind::Redis { .. } | Kind::Member { .. } | Kind::Forebay { .. } => Wire::Resp,
         }
     }
 
@@ -200,7 +197,6 @@ impl Kind {
                 &["--io-threads", &io_threads.to_string(), "--io-threads-do-reads", "yes"],
             ),
             Kind::Memcached { threads } => memcached(*threads),
-            Kind::Floor => floor(),
             Kind::Member { binary, threads: None } => forebay(binary, &ForebayOptions::default(), directory),
             Kind::Member { binary, threads: Some(threads) } => {
                 forebay(binary, &Groups::None.options(*threads, directory), directory)
@@ -241,13 +237,6 @@ fn memcached(threads: usize) -> (Command, u16) {
     // memcached refuses to run as root without `-u root`. For other users the option has no effect.
     command.args(["-u", "root", "-l", "127.0.0.1", "-p", &port.to_string(), "-t", &threads.to_string()]);
     command.args(["-m", MEMCACHED_MEGABYTES, "-c", "4096"]);
-    (command, port)
-}
-
-fn floor() -> (Command, u16) {
-    let [port] = free_ports();
-    let mut command = Command::new(std::env::current_exe().unwrap_or_default());
-    command.args(["floor", "--port", &port.to_string()]);
     (command, port)
 }
 

@@ -10,7 +10,7 @@ use crate::load::driver::LoadError;
 pub(crate) enum Failure {
     #[error("{0} is missing: build it with `cargo build --release -p forebay`, or set FOREBAY_BIN")]
     NoBinary(PathBuf),
-    #[error("this measurement needs Linux, for /proc and CPU affinity: only `hit-ratio` and `contention` run here")]
+    #[error("this measurement needs Linux, for /proc and CPU affinity: only `hit-ratio` runs here")]
     NeedsLinux,
     #[error("a server did not start: {0}")]
     Start(StartError),
@@ -36,8 +36,6 @@ pub(crate) enum Failure {
     NoExit(String),
     #[error("the sample rows cannot be read: {0}")]
     SampleRows(std::io::Error),
-    #[error("the floor cannot serve: {0}")]
-    Floor(std::io::Error),
     #[error("redis-benchmark failed: {0}")]
     RedisBenchmark(String),
     #[error("callgrind has written no counts: {error}")]

@@ -7,14 +7,11 @@ mod callgrind;
 mod cluster;
 mod compare;
 mod contender;
-mod contention;
-mod cross_check;
 mod durable;
 mod endurance;
 mod experiment;
 mod failover;
 mod failure;
-mod floor;
 #[cfg(test)]
 mod gates;
 mod guest;
@@ -63,11 +60,9 @@ struct Invocation {
 enum Measurement {
     Application(application::Options),
     Compare(compare::Options),
-    CrossCheck(cross_check::Options),
     RedisBenchmark(redis_benchmark::Options),
     Memory(memory::Options),
     Instructions(instructions::Options),
-    Contention(contention::Options),
     Cluster(cluster::Options),
     HotKeys(hot_keys::Options),
     Replicated(replicated::Options),
@@ -94,20 +89,16 @@ enum Measurement {
     HitRatio(hit_ratio::Options),
     Train(train::Options),
     Simulate(simulation::Options),
-    #[command(hide = true)]
-    Floor(floor::Options),
 }
 
 /// The measurements of `all`, with the headings of their tables.
 const ALL: &[(&str, &str)] = &[
     ("The database's work for an application", "application"),
-    ("Processor time, throughput and latency", "compare --floor"),
+    ("Processor time, throughput and latency", "compare"),
     ("Two worker threads", "compare --threads 2 --without-memcached --only get,set --pipelines 1,16,64"),
-    ("Processor time under the load of redis-benchmark", "cross-check"),
     ("The default tests of redis-benchmark", "redis-benchmark"),
     ("Memory of a key, and the rows in a full cache", "memory"),
     ("Instructions and allocations of a request", "instructions"),
-    ("Lock conflicts", "contention"),
     ("Plain clients of a cluster", "cluster"),
     ("Three nodes and a replicated Valkey", "replicated"),
     ("A failover under writes", "failover"),
@@ -124,9 +115,7 @@ const ALL: &[(&str, &str)] = &[
 
 fn main() -> ExitCode {
     let invocation = Invocation::parse();
-    // The floor has no results to print, so a signal may end it at once.
-    let watched = if matches!(invocation.measurement, Measurement::Floor(_)) { Ok(()) } else { interrupt::watch() };
-    let outcome = watched.map_err(Failure::from).and_then(|()| run(&invocation.measurement));
+    let outcome = interrupt::watch().map_err(Failure::from).and_then(|()| run(&invocation.measurement));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -139,17 +128,15 @@ fn main() -> ExitCode {
 fn run(measurement: &Measurement) -> Result<(), Failure> {
     if cfg!(target_os = "linux") {
         processor::unpin_this_thread();
-    } else if !matches!(measurement, Measurement::HitRatio(_) | Measurement::Contention(_)) {
+    } else if !matches!(measurement, Measurement::HitRatio(_)) {
         return Err(Failure::NeedsLinux);
     }
     match measurement {
         Measurement::Application(options) => application::run(options),
         Measurement::Compare(options) => compare::run(options),
-        Measurement::CrossCheck(options) => cross_check::run(options),
         Measurement::RedisBenchmark(options) => redis_benchmark::run(options),
         Measurement::Memory(options) => memory::run(options),
         Measurement::Instructions(options) => instructions::run(options),
-        Measurement::Contention(options) => contention::run(options),
         Measurement::Cluster(options) => cluster::run(options),
         Measurement::Port(options) => port::run(options),
         Measurement::HotKeys(options) => hot_keys::run(options),
@@ -167,7 +154,6 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::DerivedRules => forebay_binary().map(|_| invalidation::derived_rules()),
         Measurement::Experiment(options) => experiment::run(options),
         Measurement::Endurance(options) => endurance::run(options),
-        Measurement::Floor(options) => floor::run(options).map_err(Failure::Floor),
         Measurement::Train(options) => train::run(options),
         Measurement::Simulate(options) => simulation::run(options),
         Measurement::All => run_all(),
@@ -222,8 +208,6 @@ mod tests {
     #[test]
     fn values_with_which_a_measurement_cannot_run_are_refused() {
         for (line, problem) in [
-            ("contention --shards 64,100", "'100' for '--shards <SHARDS>': it is not a power of two from 1 to 16384"),
-            ("contention --keys 0", "0 is not in 1.."),
             ("large --divided-by 0", "0 is not in 1..=10000"),
             ("large --divided-by 10001", "10001 is not in 1..=10000"),
             ("cluster --rounds 0", "0 is not in 1.."),

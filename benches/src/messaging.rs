@@ -3,14 +3,15 @@
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
+use std::process::Command;
 use std::thread;
 
 use clap::Args;
 
 use crate::contender::{Contender, Kind};
-use crate::cross_check::redis_benchmark;
 use crate::failure::Failure;
 use crate::option_values::count;
+use crate::progress::unless_interrupted;
 use crate::{bullmq, compare, forebay_binary, processor, wire};
 
 /// Measures the CPU time of PUBLISH, XADD, XREADGROUP and EVALSHA, the memory of a stream's entry,
@@ -38,6 +39,7 @@ const REQUESTS_PER_JOB: u64 = 40;
 const LIMITER: &str = "local n = redis.call('incrby', KEYS[1], ARGV[1]) local ttl = redis.call('pttl', KEYS[1]) \
                        if ttl == -1 then redis.call('expire', KEYS[1], ARGV[2]) ttl = 1000 * ARGV[2] end return {n, ttl}";
 
+const VALUE_BYTES: usize = 64;
 const XADD: &str = "xadd jobs * job __rand_int__ data VALUE";
 
 /// A row of the table. Each round begins with an empty server.
@@ -139,8 +141,20 @@ fn cpu_of_a_job(server: &Contender, requests: u64) -> Result<f64, Failure> {
     Ok((server.cpu_time() - before).total.as_secs_f64() * 1e6 / (2 * requests.div_ceil(REQUESTS_PER_JOB)) as f64)
 }
 
+/// Repeats a command with redis-benchmark, and returns the CPU time of a request in microseconds.
 fn cpu_each(server: &Contender, command: &str, requests: u64) -> Result<f64, Failure> {
-    redis_benchmark(server, command, PIPELINE, requests)
+    let before = server.cpu_time();
+    let output = Command::new("redis-benchmark")
+        .args(["-p", &server.address().port().to_string(), "-q", "-r", "1000000", "-c", "50"])
+        .args(["-n", &requests.to_string(), "-P", &PIPELINE.to_string()])
+        .args(command.replace("VALUE", &"v".repeat(VALUE_BYTES)).split(' '))
+        .output()
+        .map_err(|error| Failure::RedisBenchmark(error.to_string()))?;
+    unless_interrupted()?;
+    if !output.status.success() {
+        return Err(Failure::RedisBenchmark(String::from_utf8_lossy(&output.stderr).into_owned()));
+    }
+    Ok((server.cpu_time() - before).total.as_secs_f64() * 1e6 / requests as f64)
 }
 
 fn ask(server: &Contender, request: &str) -> Result<String, Failure> {

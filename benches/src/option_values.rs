@@ -4,7 +4,6 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
-use forebay_cluster::SLOT_COUNT;
 
 /// A whole number, at least 1.
 pub(crate) fn count<T: TryFrom<u64>>() -> RangedU64ValueParser<T> {
@@ -28,11 +27,4 @@ pub(crate) fn seconds(text: &str) -> Result<f64, String> {
 /// A share from 0 to 1.
 pub(crate) fn share(text: &str) -> Result<f64, &'static str> {
     text.parse().ok().filter(|share| (0.0..=1.0).contains(share)).ok_or("it is not a number from 0 to 1")
-}
-
-/// A number of shards. Each shard has the same number of slots, so it must be a power of two.
-pub(crate) fn shards(text: &str) -> Result<usize, String> {
-    let shards = text.parse().ok().filter(|shards: &usize| shards.is_power_of_two());
-    let shards = shards.filter(|shards| *shards <= usize::from(SLOT_COUNT));
-    shards.ok_or_else(|| format!("it is not a power of two from 1 to {SLOT_COUNT}"))
 }

@@ -61,9 +61,6 @@ pub(crate) struct Options {
     /// A redis-server of version 8 to compare with, as `make bench` names it.
     #[arg(long, env = "REDIS_8_SERVER", value_name = "BINARY")]
     pub(crate) redis_8: Option<PathBuf>,
-    /// For GET and SET, also measure a server that does nothing but epoll, read and write.
-    #[arg(long)]
-    pub(crate) floor: bool,
     /// Leave memcached out.
     #[arg(long)]
     pub(crate) without_memcached: bool,
@@ -111,9 +108,6 @@ impl Options {
             let kind = |io_threads| Kind::Redis { program: program.clone(), io_threads };
             contenders.push((name, kind(threads)));
             contenders.extend((threads > 1).then(|| (unthreaded, kind(1))));
-        }
-        if self.floor {
-            contenders.push(("floor", Kind::Floor));
         }
         if let Some(binary) = &self.baseline {
             // Each server runs in its own directory, so the path must be absolute.
