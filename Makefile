@@ -2,22 +2,23 @@
 # too, but there the code is only type-checked. The other tests need Debian or Ubuntu.
 # Tests start their own servers on free ports, and stop them at the end.
 
-.PHONY: help help-all setup build-tests build-release test test-cluster test-ecosystem test-drivers test-deploy test-long test-seeds test-ignored \
+.PHONY: help help-all demo setup build-tests build-release test test-cluster test-ecosystem test-drivers test-deploy test-long test-seeds test-ignored \
 	test-packages test-kubernetes test-containers test-databases test-applications test-clients test-migration test-upgrade test-upstream test-orms \
 	test-all-drivers check check-code check-proto check-project check-platforms check-advisories check-rust-version \
 	show show-cluster show-console show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness \
 	simulate test-simulator test-linearizability test-guards test-miri proto fuzz bench packages image
 
 define EVERYDAY_HELP
-	@echo "Everyday targets (.ci/run runs them all before a merge):"
+	@echo "Everyday targets (.ci/run runs all tests and checks before a merge):"
+	@echo "  make demo               run three nodes in front of a sample database; it shares its build with make test"
 	@echo "  make test               run the tests that need only Postgres, and Redis or Valkey"
 	@echo "  make check              check the format, lints, doc links, generated code, workflows and licenses"
 	@echo "  make test-cluster       test clusters, upgrades and memory limits (needs root; installs nftables, dnsmasq, faketime)"
 	@echo "  make test-simulator     simulate clusters with a few fixed seeds and all scenes, also with each guard off"
 	@echo "  make test-linearizability  check histories of Redis clients and the Postgres port with Porcupine, under faults and with planted"
 	@echo "                          bugs (needs root; installs Go)"
-	@echo "  make test-ecosystem     test the console, examples, client libraries, Kafka and poolers, compare with Redis 7.0, and check"
-	@echo "                          the performance gates (needs root; installs Chromium, Node, Go, PgBouncer, valgrind)"
+	@echo "  make test-ecosystem     test the console, examples, client libraries, Kafka and poolers, compare with Redis 7.0, and run"
+	@echo "                          the benchmarks' tests and gates (needs root; installs Chromium, Node, Go, PgBouncer, valgrind)"
 	@echo "  make test-drivers       test the Postgres port with psql and the drivers for Python, Node and Go (needs PostgreSQL 14 or later)"
 	@echo "  make test-deploy        check the Terraform and CloudFormation stacks, the Helm chart, the dashboards and the alerts"
 	@echo
@@ -89,10 +90,17 @@ setup:
 # compiles faster.
 OPTIMIZED = --config .config/quick.toml
 
+WITHOUT_BENCHES = --workspace --exclude forebay-benches
+
+# With one small test, the dependencies get the same features as for `make test`.
+demo:
+	cargo build $(WITHOUT_BENCHES) $(OPTIMIZED) --bin forebay --test wire
+	"$(TARGET)/debug/forebay" demo
+
 # macOS starts a process with a limit of 256 open files.
 test: setup
 	[ "$$(uname)" != Darwin ] || ulimit -S -n 10240; \
-	$(NEXTEST) run --workspace $(if $(ONLY),,$(OPTIMIZED)) --profile basic $(BASIC_THREADS) $(ONLY)
+	$(NEXTEST) run $(WITHOUT_BENCHES) $(if $(ONLY),,$(OPTIMIZED)) --profile basic $(BASIC_THREADS) $(ONLY)
 
 # Builds the tests, the optimized server and the simulator. With the two lists, nextest needs no Cargo,
 # whose lock the lints hold in .ci/run.
