@@ -116,45 +116,6 @@ fn the_index_tracked_keys_and_pending_writes_together_evict_no_session() {
 }
 
 #[test]
-fn all_buffers_together_give_way_to_sessions() {
-    let mut database = Database::start("CREATE TABLE items (id text PRIMARY KEY, name text)");
-    let groups = "[[group]]\nname = 'name'\nkey = 'name:{id}'\nload = 'SELECT name FROM items WHERE id = $1'\n\
-                  as = 'string'\nwrite = 'behind'\nsave = 'UPDATE items SET name = $2 WHERE id = $1'\n\
-                  invalidated_by = ['items(id)']\n";
-    let options = options(3, 256, "--placement together --appendonly yes");
-    let mut cluster = Cluster::start(options.in_front_of(&database.url(), groups));
-    let (owner, frontend) = (cluster.owner_of("key"), cluster.add_frontend(&[0]));
-    let (mut client, scale) = (cluster.nodes[owner].connect(), memory_scale());
-    let (long, value) = ("x".repeat(1000), "v".repeat(50_000));
-    // Half of the memory, in blocks of 56 KiB.
-    for at in 0..2340 * scale {
-        assert_eq!(client.command(&format!("SET session:{at} {value}")), Reply::ok());
-    }
-    client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
-
-    database.sql(&format!("INSERT INTO items SELECT n || '{long}' FROM generate_series(1, {}) n", 5000 * scale));
-    client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
-    let mut tracking = cluster.nodes[owner].connect();
-    assert_eq!(tracking.command("CLIENT TRACKING ON"), Reply::ok());
-    tracking.run_all((0..15_000 * scale).map(|id| format!("GET absent:{id}:{long}")));
-    database.stop();
-    assert!((0..1000 * scale).any(|id| client.command(&format!("SET name:{id} {value}")).is_error("ORIGINBEHIND")));
-
-    let _subscriber = cluster.frontends[frontend].connect().subscribed("SUBSCRIBE news");
-    let mut near_cache = cluster.frontends[frontend].connect();
-    assert_eq!(near_cache.command("CLIENT TRACKING ON BCAST"), Reply::ok());
-    cluster.frontends[frontend].pause();
-    let replica = cluster.others(owner)[0];
-    cluster.nodes[replica].pause();
-    for _ in 0..400 * scale {
-        // The paused node may have been the leader.
-        client.await_reply(&format!("SET {value} 1"), &Reply::ok());
-        assert!(!client.command(&format!("PUBLISH news {value}")).is_error(""));
-    }
-    assert_eq!(client.figure("stats", "evicted_persistent_keys"), 0);
-}
-
-#[test]
 fn the_index_and_tracked_keys_count_the_bytes_of_long_names() {
     let database = Database::start("CREATE TABLE items (id int PRIMARY KEY, name text)");
     let groups = "[[group]]\nname = 'page'\nkey = 'page:{id}:{text}'\nas = 'string'\ninvalidated_by = 'auto'\n\
@@ -307,4 +268,47 @@ fn write_until(mut client: Connection, until: Instant) -> Vec<String> {
         thread::sleep(Duration::from_millis(5));
     }
     checks
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn all_buffers_together_give_way_to_sessions() {
+        let mut database = Database::start("CREATE TABLE items (id text PRIMARY KEY, name text)");
+        let groups = "[[group]]\nname = 'name'\nkey = 'name:{id}'\nload = 'SELECT name FROM items WHERE id = $1'\n\
+                  as = 'string'\nwrite = 'behind'\nsave = 'UPDATE items SET name = $2 WHERE id = $1'\n\
+                  invalidated_by = ['items(id)']\n";
+        let options = options(3, 256, "--placement together --appendonly yes");
+        let mut cluster = Cluster::start(options.in_front_of(&database.url(), groups));
+        let (owner, frontend) = (cluster.owner_of("key"), cluster.add_frontend(&[0]));
+        let (mut client, scale) = (cluster.nodes[owner].connect(), memory_scale());
+        let (long, value) = ("x".repeat(1000), "v".repeat(50_000));
+        // Half of the memory, in blocks of 56 KiB.
+        for at in 0..2340 * scale {
+            assert_eq!(client.command(&format!("SET session:{at} {value}")), Reply::ok());
+        }
+        client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
+
+        database.sql(&format!("INSERT INTO items SELECT n || '{long}' FROM generate_series(1, {}) n", 5000 * scale));
+        client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
+        let mut tracking = cluster.nodes[owner].connect();
+        assert_eq!(tracking.command("CLIENT TRACKING ON"), Reply::ok());
+        tracking.run_all((0..15_000 * scale).map(|id| format!("GET absent:{id}:{long}")));
+        database.stop();
+        assert!((0..1000 * scale).any(|id| client.command(&format!("SET name:{id} {value}")).is_error("ORIGINBEHIND")));
+
+        let _subscriber = cluster.frontends[frontend].connect().subscribed("SUBSCRIBE news");
+        let mut near_cache = cluster.frontends[frontend].connect();
+        assert_eq!(near_cache.command("CLIENT TRACKING ON BCAST"), Reply::ok());
+        cluster.frontends[frontend].pause();
+        let replica = cluster.others(owner)[0];
+        cluster.nodes[replica].pause();
+        for _ in 0..400 * scale {
+            // The paused node may have been the leader.
+            client.await_reply(&format!("SET {value} 1"), &Reply::ok());
+            assert!(!client.command(&format!("PUBLISH news {value}")).is_error(""));
+        }
+        assert_eq!(client.figure("stats", "evicted_persistent_keys"), 0);
+    }
 }

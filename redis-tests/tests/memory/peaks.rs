@@ -67,37 +67,6 @@ fn the_rename_of_a_huge_stream_evicts_nothing_and_survives_a_restart() {
     assert_eq!(found, [keys, length, Reply::Integer(0)]);
 }
 
-/// The last few small jobs keep all pages of the allocator in use.
-#[test]
-fn a_burst_of_large_jobs_after_small_ones_gets_no_oom() {
-    let (small, large) = ("s".repeat(300), "l".repeat(8000));
-    for (jobs, add, remove) in [(400_000, "HSET job:# data", "DEL job:#"), (500_000, "HSET jobs #", "HDEL jobs #")] {
-        let (cluster, mut client) = start(1, "--maxmemory 256mb --maxmemory-policy noeviction");
-        let (_cap, line) = (cap(&cluster.nodes[0]), |start: &str, at: usize| start.replace('#', &at.to_string()));
-        client.run_all((0..jobs).map(|at| format!("{} {small}", line(add, at))));
-        client.run_all((0..jobs).filter(|at| at % 16 != 0).map(|at| line(remove, at)));
-        let added = client.run_all((0..24_000).map(|at| format!("HSET large:{at} data {large}")));
-        assert!(added.iter().all(|fields| *fields == Reply::Integer(1)));
-    }
-}
-
-#[test]
-fn a_failover_of_a_small_full_cluster_evicts_hardly_any_key() {
-    let (mut cluster, mut client) = start(3, &format!("--maxmemory 32mb {EVICTS_ANY_KEY}"));
-    let value = "v".repeat(500);
-    client.run_all((0..80_000).map(|at| format!("SET key:{at} {value}")));
-    cluster.await_equal_replicas(&[], TIMEOUT);
-    let before = count_keys(&mut client);
-    assert!(before < 80_000, "the cluster is not full");
-    cluster.nodes[1].kill();
-    cluster.await_settled_with(2);
-    cluster.nodes[1].restart();
-    cluster.await_settled();
-    let after = count_keys(&mut client);
-    println!("{after} of {before} keys are left");
-    assert!(after >= before - before / 500, "{after} of {before} keys are left");
-}
-
 fn count_keys(client: &mut Connection) -> i64 {
     match client.command("DBSIZE") {
         Reply::Integer(keys) => keys,
@@ -176,4 +145,40 @@ fn the_rename_of_200_megabytes_hardly_delays_other_clients() {
     probes.into_iter().for_each(|probe| println!("a SET meanwhile: {}", probe.end()));
     assert_eq!(client.command("XLEN stream"), length);
     cluster.await_equal_replicas(&[], TIMEOUT);
+}
+
+mod alone {
+    use super::*;
+
+    /// The last few small jobs keep all pages of the allocator in use.
+    #[test]
+    fn a_burst_of_large_jobs_after_small_ones_gets_no_oom() {
+        let (small, large) = ("s".repeat(300), "l".repeat(8000));
+        for (jobs, add, remove) in [(400_000, "HSET job:# data", "DEL job:#"), (500_000, "HSET jobs #", "HDEL jobs #")]
+        {
+            let (cluster, mut client) = start(1, "--maxmemory 256mb --maxmemory-policy noeviction");
+            let (_cap, line) = (cap(&cluster.nodes[0]), |start: &str, at: usize| start.replace('#', &at.to_string()));
+            client.run_all((0..jobs).map(|at| format!("{} {small}", line(add, at))));
+            client.run_all((0..jobs).filter(|at| at % 16 != 0).map(|at| line(remove, at)));
+            let added = client.run_all((0..24_000).map(|at| format!("HSET large:{at} data {large}")));
+            assert!(added.iter().all(|fields| *fields == Reply::Integer(1)));
+        }
+    }
+
+    #[test]
+    fn a_failover_of_a_small_full_cluster_evicts_hardly_any_key() {
+        let (mut cluster, mut client) = start(3, &format!("--maxmemory 32mb {EVICTS_ANY_KEY}"));
+        let value = "v".repeat(500);
+        client.run_all((0..80_000).map(|at| format!("SET key:{at} {value}")));
+        cluster.await_equal_replicas(&[], TIMEOUT);
+        let before = count_keys(&mut client);
+        assert!(before < 80_000, "the cluster is not full");
+        cluster.nodes[1].kill();
+        cluster.await_settled_with(2);
+        cluster.nodes[1].restart();
+        cluster.await_settled();
+        let after = count_keys(&mut client);
+        println!("{after} of {before} keys are left");
+        assert!(after >= before - before / 500, "{after} of {before} keys are left");
+    }
 }

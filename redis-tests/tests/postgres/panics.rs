@@ -44,53 +44,6 @@ fn a_panic_in_the_feed_leaves_no_old_value() {
 }
 
 #[test]
-fn a_feed_that_keeps_panicking_leaves_its_groups_unfollowed() {
-    for task in ["feed", "feed-reader"] {
-        let database = Database::start(&products::table(20));
-        let server = start(&database, "", &["--feed-down-ttl", "1s"]);
-        let mut client = server.connect();
-        database.await_same_values(&mut client, VALUES);
-        client.inject_panics(task, ALWAYS);
-        client.await_figure("unfollowed_groups", 1);
-        assert!(eventually(TIMEOUT, || client.info("forebay", "feed_wal").as_deref() == Some("retrying")));
-        assert!(client.command("FOREBAY.SYNC 100").is_error(""), "{task}");
-        database.await_same_values(&mut client, VALUES);
-        database.sql("UPDATE products SET name = 'new'");
-        database.await_same_values(&mut client, VALUES);
-        client.inject_panics(task, 0);
-        client.await_figure("unfollowed_groups", 0);
-    }
-}
-
-/// The panics come before a batch's statement, after it, and while it waits in the database.
-#[test]
-fn a_panic_in_write_behind_loses_no_write() {
-    let database = Database::start(&products::table(20));
-    let slow = BEHIND.replace("= $1", "= $1 AND pg_sleep(0.02) IS NOT NULL");
-    let mut server = start(&database, &slow, &[]);
-    let mut client = server.connect();
-    for (panics, place) in (1..).zip(["write-batch", "write-result", "write-behind"]) {
-        client.inject_panics(place, u32::from(place != "write-behind"));
-        let writes: Vec<_> = (1..=20).map(|id| vec!["SET".into(), format!("product:{id}"), place.into()]).collect();
-        assert_eq!(client.pipeline(&writes).expect("the node replies"), vec![Reply::ok(); 20]);
-        if place == "write-behind" {
-            let is_writing = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-            let has_begun = || database.sql(is_writing) == "t" || client.figure("forebay", "behind_pending_keys") == 0;
-            assert!(eventually(TIMEOUT, has_begun));
-            client.inject_panics(place, 1);
-        }
-        client.await_figure("panics", panics);
-        assert_eq!(client.command("SET product:1 later"), Reply::ok());
-        assert_eq!(client.command("GET product:2"), Reply::bulk(place));
-        client.await_figure("behind_pending_keys", 0);
-        let names = database.sql("SELECT name, count(*) FROM products GROUP BY 1 ORDER BY 1");
-        assert_eq!(names, format!("later|1\n{place}|19"));
-    }
-    assert_eq!([client.failures_of("write-batch"), client.failures_of("write-behind")], [2, 1]);
-    println!("{}", server.process().output());
-}
-
-#[test]
 fn after_a_panic_the_journal_has_exactly_the_acknowledged_writes() {
     let (database, data) = (Database::start(&products::table(3)), tempfile::tempdir().expect("a directory"));
     let groups = tempfile::NamedTempFile::new().expect("a file");
@@ -121,4 +74,56 @@ fn start(database: &Database, more: &str, args: &[&str]) -> Forebay {
     let server = Forebay::with_database(database, &products::invalidated_group(more), args);
     assert_eq!(server.connect().command(SYNC), Reply::ok());
     server
+}
+
+mod waiting {
+    use super::*;
+
+    #[test]
+    fn a_feed_that_keeps_panicking_leaves_its_groups_unfollowed() {
+        for task in ["feed", "feed-reader"] {
+            let database = Database::start(&products::table(20));
+            let server = start(&database, "", &["--feed-down-ttl", "1s"]);
+            let mut client = server.connect();
+            database.await_same_values(&mut client, VALUES);
+            client.inject_panics(task, ALWAYS);
+            client.await_figure("unfollowed_groups", 1);
+            assert!(eventually(TIMEOUT, || client.info("forebay", "feed_wal").as_deref() == Some("retrying")));
+            assert!(client.command("FOREBAY.SYNC 100").is_error(""), "{task}");
+            database.await_same_values(&mut client, VALUES);
+            database.sql("UPDATE products SET name = 'new'");
+            database.await_same_values(&mut client, VALUES);
+            client.inject_panics(task, 0);
+            client.await_figure("unfollowed_groups", 0);
+        }
+    }
+
+    /// The panics come before a batch's statement, after it, and while it waits in the database.
+    #[test]
+    fn a_panic_in_write_behind_loses_no_write() {
+        let database = Database::start(&products::table(20));
+        let slow = BEHIND.replace("= $1", "= $1 AND pg_sleep(0.02) IS NOT NULL");
+        let mut server = start(&database, &slow, &[]);
+        let mut client = server.connect();
+        for (panics, place) in (1..).zip(["write-batch", "write-result", "write-behind"]) {
+            client.inject_panics(place, u32::from(place != "write-behind"));
+            let writes: Vec<_> = (1..=20).map(|id| vec!["SET".into(), format!("product:{id}"), place.into()]).collect();
+            assert_eq!(client.pipeline(&writes).expect("the node replies"), vec![Reply::ok(); 20]);
+            if place == "write-behind" {
+                let is_writing = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+                let has_begun =
+                    || database.sql(is_writing) == "t" || client.figure("forebay", "behind_pending_keys") == 0;
+                assert!(eventually(TIMEOUT, has_begun));
+                client.inject_panics(place, 1);
+            }
+            client.await_figure("panics", panics);
+            assert_eq!(client.command("SET product:1 later"), Reply::ok());
+            assert_eq!(client.command("GET product:2"), Reply::bulk(place));
+            client.await_figure("behind_pending_keys", 0);
+            let names = database.sql("SELECT name, count(*) FROM products GROUP BY 1 ORDER BY 1");
+            assert_eq!(names, format!("later|1\n{place}|19"));
+        }
+        assert_eq!([client.failures_of("write-batch"), client.failures_of("write-behind")], [2, 1]);
+        println!("{}", server.process().output());
+    }
 }

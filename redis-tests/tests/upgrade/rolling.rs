@@ -24,44 +24,6 @@ const FORMAT: &str = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_P
 const COLLECTIONS: usize = 50;
 
 #[test]
-fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
-    let options = LoadOptions {
-        clients: sizes::clients(),
-        count_share: 0.1,
-        retries_closed: true,
-        seed: sizes::seed(),
-        ..LoadOptions::default()
-    };
-    let origin = OriginDatabase::start(&options);
-    let mut cluster = prepare(ClusterOptions::with_defaults().in_front_of(&origin.database.url(), GROUPS));
-    cluster.nodes.iter_mut().for_each(NodeProcess::start);
-    cluster.await_settled();
-    origin.warm(&mut cluster.nodes[0].connect());
-    write_kept(&cluster.nodes[0]);
-    let mut rounds = 0;
-
-    let load = Load::start(&options, &cluster.addresses());
-    let mut watch = origin.watch(Table::Lasting, &load);
-    load.await_right(sizes::answers(), TIMEOUT);
-    println!("before: {}", watch.interval());
-    for (direction, program) in [("upgrade", forebay_binary()), ("downgrade", old_forebay_binary())] {
-        for node in 0..cluster.nodes.len() {
-            replace(&mut cluster.nodes[node], &program);
-            cluster.await_settled();
-            load.await_right(sizes::answers() / 2, TIMEOUT);
-            println!("{direction} of {}: {}", cluster.nodes[node], watch.interval());
-            rounds += 1;
-            change_collections(&cluster.nodes[node], rounds);
-        }
-        assert_kept(&cluster.nodes[0]);
-    }
-    let report = load.end();
-    println!("{report}");
-    assert!(report.wrong().is_empty(), "{:?}", report.wrong());
-    assert_eq!(report.failed(), 0, "requests failed: {:?}", report.kinds());
-}
-
-#[test]
 #[ignore = "long: run it by make test-upgrade"]
 fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     let mut cluster = prepare(ClusterOptions::default());
@@ -311,4 +273,46 @@ pub(super) fn assert_kept(node: &NodeProcess) {
 fn id_of(node: &NodeProcess) -> String {
     let reply = node.connect().command("CLUSTER MYID");
     String::from_utf8_lossy(reply.text().unwrap_or_else(|| panic!("CLUSTER MYID: {reply}"))).into_owned()
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
+        let options = LoadOptions {
+            clients: sizes::clients(),
+            count_share: 0.1,
+            retries_closed: true,
+            seed: sizes::seed(),
+            ..LoadOptions::default()
+        };
+        let origin = OriginDatabase::start(&options);
+        let mut cluster = prepare(ClusterOptions::with_defaults().in_front_of(&origin.database.url(), GROUPS));
+        cluster.nodes.iter_mut().for_each(NodeProcess::start);
+        cluster.await_settled();
+        origin.warm(&mut cluster.nodes[0].connect());
+        write_kept(&cluster.nodes[0]);
+        let mut rounds = 0;
+
+        let load = Load::start(&options, &cluster.addresses());
+        let mut watch = origin.watch(Table::Lasting, &load);
+        load.await_right(sizes::answers(), TIMEOUT);
+        println!("before: {}", watch.interval());
+        for (direction, program) in [("upgrade", forebay_binary()), ("downgrade", old_forebay_binary())] {
+            for node in 0..cluster.nodes.len() {
+                replace(&mut cluster.nodes[node], &program);
+                cluster.await_settled();
+                load.await_right(sizes::answers() / 2, TIMEOUT);
+                println!("{direction} of {}: {}", cluster.nodes[node], watch.interval());
+                rounds += 1;
+                change_collections(&cluster.nodes[node], rounds);
+            }
+            assert_kept(&cluster.nodes[0]);
+        }
+        let report = load.end();
+        println!("{report}");
+        assert!(report.wrong().is_empty(), "{:?}", report.wrong());
+        assert_eq!(report.failed(), 0, "requests failed: {:?}", report.kinds());
+    }
 }

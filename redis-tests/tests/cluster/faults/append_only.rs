@@ -46,37 +46,6 @@ fn push_numbers(mut client: Connection, writer: usize, acknowledged: &AtomicI64,
 }
 
 #[test]
-fn power_failures_under_load_lose_no_acknowledged_write_and_tear_no_transaction() {
-    let disk = FaultyDisk::build();
-    let mut cluster = start_on(&disk, "--preset single-server --appendfsync always --auto-aof-rewrite-min-size 64kb");
-    let acknowledged: [AtomicI64; 6] = Default::default();
-    for _ in 0..sizes::kills() {
-        let (is_over, before) = (AtomicBool::new(false), acknowledged.each_ref().map(|it| it.load(SeqCst)));
-        thread::scope(|scope| {
-            for (writer, acknowledged) in acknowledged.iter().enumerate() {
-                let (client, is_over) = (cluster.nodes[writer % 3].connect(), &is_over);
-                scope.spawn(move || push_numbers(client, writer, acknowledged, is_over));
-            }
-            let progress =
-                || acknowledged.iter().zip(before).map(|(now, before)| now.load(SeqCst) - before).sum::<i64>();
-            let has_progress = eventually(TIMEOUT, || progress() >= 600);
-            cut_power(&mut cluster, &disk);
-            is_over.store(true, SeqCst);
-            assert!(has_progress);
-        });
-        start_all(&mut cluster);
-        let mut client = cluster.nodes[0].connect();
-        for (writer, acknowledged) in acknowledged.iter().enumerate() {
-            let [one, other] = ["a", "b"].map(|list| client.command(&format!("LRANGE {list}{writer} 0 -1")));
-            let length = one.items().unwrap().len() as i64;
-            assert_eq!(one, Reply::Array((1..=length).map(|number| Reply::bulk(&number.to_string())).collect()));
-            assert_eq!(one, other);
-            assert!(length >= acknowledged.swap(length, SeqCst), "writer {writer} has lost a write");
-        }
-    }
-}
-
-#[test]
 fn a_killed_owner_and_its_return_from_the_log_need_no_full_sync() {
     let options = ClusterOptions::with("--appendonly yes --placement together");
     let mut cluster = Cluster::start(ClusterOptions { nodes: 1, ..options });
@@ -158,4 +127,40 @@ fn the_log_is_switched_on_node_by_node_and_a_slot_above_its_buffer_waits_for_a_s
     start_all(&mut cluster);
     assert_eq!(cluster.nodes[1].connect().command("LLEN queue"), Reply::Integer(64));
     assert_eq!(cluster.nodes[1].connect().command("GET key:7"), Reply::bulk("4"));
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn power_failures_under_load_lose_no_acknowledged_write_and_tear_no_transaction() {
+        let disk = FaultyDisk::build();
+        let mut cluster =
+            start_on(&disk, "--preset single-server --appendfsync always --auto-aof-rewrite-min-size 64kb");
+        let acknowledged: [AtomicI64; 6] = Default::default();
+        for _ in 0..sizes::kills() {
+            let (is_over, before) = (AtomicBool::new(false), acknowledged.each_ref().map(|it| it.load(SeqCst)));
+            thread::scope(|scope| {
+                for (writer, acknowledged) in acknowledged.iter().enumerate() {
+                    let (client, is_over) = (cluster.nodes[writer % 3].connect(), &is_over);
+                    scope.spawn(move || push_numbers(client, writer, acknowledged, is_over));
+                }
+                let progress =
+                    || acknowledged.iter().zip(before).map(|(now, before)| now.load(SeqCst) - before).sum::<i64>();
+                let has_progress = eventually(TIMEOUT, || progress() >= 600);
+                cut_power(&mut cluster, &disk);
+                is_over.store(true, SeqCst);
+                assert!(has_progress);
+            });
+            start_all(&mut cluster);
+            let mut client = cluster.nodes[0].connect();
+            for (writer, acknowledged) in acknowledged.iter().enumerate() {
+                let [one, other] = ["a", "b"].map(|list| client.command(&format!("LRANGE {list}{writer} 0 -1")));
+                let length = one.items().unwrap().len() as i64;
+                assert_eq!(one, Reply::Array((1..=length).map(|number| Reply::bulk(&number.to_string())).collect()));
+                assert_eq!(one, other);
+                assert!(length >= acknowledged.swap(length, SeqCst), "writer {writer} has lost a write");
+            }
+        }
+    }
 }

@@ -92,117 +92,6 @@ fn compare(before: &[Interval; 2], during: &[Interval; 2]) {
     assert!(growth <= 1.2, "{growth:.2} times as many queries as before");
 }
 
-/// While a slot moves, it never has two owners at the same time, and all clients soon reach the new
-/// owner.
-#[test]
-fn writes_are_linearizable_while_slots_move() {
-    let mut cluster = Cluster::start(ClusterOptions::with("--copies 2 --min-acks 2"));
-    let mut registers = Registers::new(RegisterOptions { seed: sizes::seed(), ..RegisterOptions::default() });
-    registers.add(12, &cluster.addresses());
-    registers.await_writes(400, TIMEOUT);
-    let joined = cluster.add();
-    registers.add(4, &[cluster.nodes[joined].address()]);
-    cluster.await_settled();
-    registers.await_writes(400, TIMEOUT);
-    let id = id_of(&cluster.nodes[0]);
-    cluster.command(1, &["drain", &id]).unwrap_or_else(|words| panic!("drain: {words}"));
-    cluster.await_settled_with(3);
-    registers.await_writes(400, TIMEOUT);
-    let names = registers.names();
-    let (history, _) = registers.end(cluster.nodes[joined].address(), TIMEOUT);
-    println!("{history}");
-    let violations = linearizability::violations(&history);
-    assert!(violations.is_empty(), "{} keys are not linearizable, first: {}", violations.len(), violations[0]);
-    cluster.await_equal_replicas(&names, TIMEOUT);
-}
-
-#[test]
-fn a_rolling_restart_fails_no_request() {
-    let options = load_options();
-    let origin = OriginDatabase::start(&options);
-    let mut cluster = Cluster::start(ClusterOptions::default().in_front_of(&origin.database.url(), GROUPS));
-    origin.warm(&mut cluster.nodes[0].connect());
-    let before = owners(&cluster.nodes[0]);
-    let load = Load::start(&options, &cluster.addresses());
-    let mut watch = origin.watch(Table::Lasting, &load);
-    load.await_right(sizes::answers(), TIMEOUT);
-    println!("before: {}", watch.interval());
-    for node in 0..cluster.nodes.len() {
-        let began = Instant::now();
-        cluster.nodes[node].terminate();
-        assert!(cluster.nodes[node].await_end().success(), "{} does not shut down cleanly", cluster.nodes[node]);
-        let ended = began.elapsed();
-        load.await_right(sizes::answers() / 2, TIMEOUT);
-        cluster.nodes[node].restart();
-        cluster.await_settled();
-        load.await_right(sizes::answers() / 2, TIMEOUT);
-        println!("{}: stopped after {ended:.1?}; {}", cluster.nodes[node], watch.interval());
-    }
-    let changed = before.iter().zip(&owners(&cluster.nodes[0])).filter(|(old, new)| old != new).count();
-    assert_eq!(changed, 0, "slots have changed their owner");
-    finish("rolling restart", load);
-}
-
-/// While a slot moves, its old and its new owner may redirect a client to each other. Libraries
-/// give up after a few redirects. Each client has its own counters, so the test also notices a lost
-/// or repeated increment.
-#[test]
-fn cluster_clients_need_few_redirects_while_nodes_end_and_return() {
-    const COUNTERS: usize = 100;
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(NodeProcess::direct).collect();
-    let (is_over, calls) = (AtomicBool::new(false), AtomicU64::new(0));
-    let run = |client: usize| {
-        let mut connection = RedirectedClient::new(nodes.clone(), TIMEOUT);
-        let (mut counts, mut failures) = ([0; COUNTERS], Vec::new());
-        for at in (0..COUNTERS).cycle().take_while(|_| !is_over.load(Relaxed)) {
-            let key = format!("counter:{client}:{at}");
-            counts[at] += 1;
-            match connection.call(&key, &["INCR", &key]) {
-                Ok(Reply::Integer(count)) if count == counts[at] => drop(calls.fetch_add(1, Relaxed)),
-                Ok(other) => failures.push(format!("{key} is {other} instead of {}", counts[at])),
-                Err(words) => failures.push(words),
-            }
-            thread::sleep(Duration::from_millis(2));
-        }
-        failures
-    };
-    thread::scope(|scope| {
-        let clients: Vec<_> = (0..sizes::clients()).map(|client| scope.spawn(move || run(client))).collect();
-        let _over = StopOnDrop::new(&is_over);
-        let await_calls = || {
-            let enough = calls.load(Relaxed) + sizes::answers();
-            assert!(eventually(TIMEOUT, || calls.load(Relaxed) >= enough), "the clients get no replies");
-        };
-        for round in 0..sizes::returns() {
-            await_calls();
-            let node = &mut cluster.nodes[round % nodes.len()];
-            node.terminate();
-            assert!(node.await_end().success(), "{node} does not shut down cleanly");
-            await_calls();
-            node.restart();
-            cluster.await_settled();
-        }
-        is_over.store(true, Relaxed);
-        let failures: Vec<String> = clients.into_iter().flat_map(|client| client.join().expect("no panic")).collect();
-        println!("{} calls, {} failures", calls.load(Relaxed), failures.len());
-        assert!(failures.is_empty(), "{}", failures.iter().take(10).cloned().collect::<Vec<_>>().join("\n"));
-    });
-}
-
-#[test]
-fn a_second_signal_ends_a_node_that_cannot_hand_over_its_slots() {
-    let mut cluster = Cluster::start(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
-    // The second node is paused, so that the first one is still trying to hand over its slots when
-    // it gets the second signal.
-    cluster.nodes[1].pause();
-    cluster.nodes[0].terminate();
-    cluster.nodes[0].await_words(&["received a signal"]);
-    cluster.nodes[0].terminate();
-    let exit = cluster.nodes[0].await_end();
-    assert!(exit.success(), "{exit}:\n{}", cluster.nodes[0].output_tail());
-}
-
 #[test]
 fn a_cluster_recovers_after_all_nodes_were_killed() {
     let mut cluster = Cluster::start(ClusterOptions::default());
@@ -354,4 +243,120 @@ fn owners(node: &NodeProcess) -> Vec<String> {
 fn id_of(node: &NodeProcess) -> String {
     let reply = node.connect().command("CLUSTER MYID");
     String::from_utf8_lossy(reply.text().unwrap_or_else(|| panic!("CLUSTER MYID: {reply}"))).into_owned()
+}
+
+mod alone {
+    use super::*;
+
+    /// While a slot moves, it never has two owners at the same time, and all clients soon reach the new
+    /// owner.
+    #[test]
+    fn writes_are_linearizable_while_slots_move() {
+        let mut cluster = Cluster::start(ClusterOptions::with("--copies 2 --min-acks 2"));
+        let mut registers = Registers::new(RegisterOptions { seed: sizes::seed(), ..RegisterOptions::default() });
+        registers.add(12, &cluster.addresses());
+        registers.await_writes(400, TIMEOUT);
+        let joined = cluster.add();
+        registers.add(4, &[cluster.nodes[joined].address()]);
+        cluster.await_settled();
+        registers.await_writes(400, TIMEOUT);
+        let id = id_of(&cluster.nodes[0]);
+        cluster.command(1, &["drain", &id]).unwrap_or_else(|words| panic!("drain: {words}"));
+        cluster.await_settled_with(3);
+        registers.await_writes(400, TIMEOUT);
+        let names = registers.names();
+        let (history, _) = registers.end(cluster.nodes[joined].address(), TIMEOUT);
+        println!("{history}");
+        let violations = linearizability::violations(&history);
+        assert!(violations.is_empty(), "{} keys are not linearizable, first: {}", violations.len(), violations[0]);
+        cluster.await_equal_replicas(&names, TIMEOUT);
+    }
+
+    #[test]
+    fn a_rolling_restart_fails_no_request() {
+        let options = load_options();
+        let origin = OriginDatabase::start(&options);
+        let mut cluster = Cluster::start(ClusterOptions::default().in_front_of(&origin.database.url(), GROUPS));
+        origin.warm(&mut cluster.nodes[0].connect());
+        let before = owners(&cluster.nodes[0]);
+        let load = Load::start(&options, &cluster.addresses());
+        let mut watch = origin.watch(Table::Lasting, &load);
+        load.await_right(sizes::answers(), TIMEOUT);
+        println!("before: {}", watch.interval());
+        for node in 0..cluster.nodes.len() {
+            let began = Instant::now();
+            cluster.nodes[node].terminate();
+            assert!(cluster.nodes[node].await_end().success(), "{} does not shut down cleanly", cluster.nodes[node]);
+            let ended = began.elapsed();
+            load.await_right(sizes::answers() / 2, TIMEOUT);
+            cluster.nodes[node].restart();
+            cluster.await_settled();
+            load.await_right(sizes::answers() / 2, TIMEOUT);
+            println!("{}: stopped after {ended:.1?}; {}", cluster.nodes[node], watch.interval());
+        }
+        let changed = before.iter().zip(&owners(&cluster.nodes[0])).filter(|(old, new)| old != new).count();
+        assert_eq!(changed, 0, "slots have changed their owner");
+        finish("rolling restart", load);
+    }
+
+    /// While a slot moves, its old and its new owner may redirect a client to each other. Libraries
+    /// give up after a few redirects. Each client has its own counters, so the test also notices a lost
+    /// or repeated increment.
+    #[test]
+    fn cluster_clients_need_few_redirects_while_nodes_end_and_return() {
+        const COUNTERS: usize = 100;
+        let mut cluster = Cluster::start(ClusterOptions::default());
+        let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(NodeProcess::direct).collect();
+        let (is_over, calls) = (AtomicBool::new(false), AtomicU64::new(0));
+        let run = |client: usize| {
+            let mut connection = RedirectedClient::new(nodes.clone(), TIMEOUT);
+            let (mut counts, mut failures) = ([0; COUNTERS], Vec::new());
+            for at in (0..COUNTERS).cycle().take_while(|_| !is_over.load(Relaxed)) {
+                let key = format!("counter:{client}:{at}");
+                counts[at] += 1;
+                match connection.call(&key, &["INCR", &key]) {
+                    Ok(Reply::Integer(count)) if count == counts[at] => drop(calls.fetch_add(1, Relaxed)),
+                    Ok(other) => failures.push(format!("{key} is {other} instead of {}", counts[at])),
+                    Err(words) => failures.push(words),
+                }
+                thread::sleep(Duration::from_millis(2));
+            }
+            failures
+        };
+        thread::scope(|scope| {
+            let clients: Vec<_> = (0..sizes::clients()).map(|client| scope.spawn(move || run(client))).collect();
+            let _over = StopOnDrop::new(&is_over);
+            let await_calls = || {
+                let enough = calls.load(Relaxed) + sizes::answers();
+                assert!(eventually(TIMEOUT, || calls.load(Relaxed) >= enough), "the clients get no replies");
+            };
+            for round in 0..sizes::returns() {
+                await_calls();
+                let node = &mut cluster.nodes[round % nodes.len()];
+                node.terminate();
+                assert!(node.await_end().success(), "{node} does not shut down cleanly");
+                await_calls();
+                node.restart();
+                cluster.await_settled();
+            }
+            is_over.store(true, Relaxed);
+            let failures: Vec<String> =
+                clients.into_iter().flat_map(|client| client.join().expect("no panic")).collect();
+            println!("{} calls, {} failures", calls.load(Relaxed), failures.len());
+            assert!(failures.is_empty(), "{}", failures.iter().take(10).cloned().collect::<Vec<_>>().join("\n"));
+        });
+    }
+
+    #[test]
+    fn a_second_signal_ends_a_node_that_cannot_hand_over_its_slots() {
+        let mut cluster = Cluster::start(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
+        // The second node is paused, so that the first one is still trying to hand over its slots when
+        // it gets the second signal.
+        cluster.nodes[1].pause();
+        cluster.nodes[0].terminate();
+        cluster.nodes[0].await_words(&["received a signal"]);
+        cluster.nodes[0].terminate();
+        let exit = cluster.nodes[0].await_end();
+        assert!(exit.success(), "{exit}:\n{}", cluster.nodes[0].output_tail());
+    }
 }

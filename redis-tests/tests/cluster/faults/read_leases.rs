@@ -68,16 +68,6 @@ fn each_guard_of_read_leases_prevents_a_wrong_read() {
     }
 }
 
-#[test]
-fn reads_at_all_nodes_are_linearizable_under_faults() {
-    let faults = vec![Fault::Kill, Fault::Pause, Fault::Partition, Fault::Restart, Fault::JoinOrLeave, Fault::Cut];
-    let check = RegisterCheck { seed: sizes::seed(), duration: sizes::check_time(8), faults };
-    let report = register_check::check(&check);
-    println!("{report}");
-    assert_eq!(report.violation, None, "seed {}", check.seed);
-    assert!(report.replica_reads > 100, "replicas have answered too few reads for a check");
-}
-
 impl Stage {
     fn start() -> Stage {
         let database = Database::start(SCHEMA);
@@ -246,5 +236,19 @@ impl Stage {
     fn next_value(&mut self) -> String {
         self.last_value += 1;
         self.last_value.to_string()
+    }
+}
+
+mod checkers {
+    use super::*;
+
+    #[test]
+    fn reads_at_all_nodes_are_linearizable_under_faults() {
+        let faults = vec![Fault::Kill, Fault::Pause, Fault::Partition, Fault::Restart, Fault::JoinOrLeave, Fault::Cut];
+        let check = RegisterCheck { seed: sizes::seed(), duration: sizes::check_time(8), faults };
+        let report = register_check::check(&check);
+        println!("{report}");
+        assert_eq!(report.violation, None, "seed {}", check.seed);
+        assert!(report.replica_reads > 100, "replicas have answered too few reads for a check");
     }
 }

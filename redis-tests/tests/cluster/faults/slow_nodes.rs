@@ -47,42 +47,48 @@ fn a_replica_whose_clock_is_ahead_frees_no_key_of_its_owner() {
     assert!(cluster.nodes[0].output().contains("ahead of this node's"));
 }
 
-#[test]
-fn a_longer_node_timeout_lets_throttled_nodes_serve() {
-    let cluster = Cluster::start(ClusterOptions::with("--node-timeout 8s --min-acks 2"));
-    let mut client = cluster.nodes[0].connect();
-    let writer =
-        thread::spawn(move || (0..20).map(|at| client.command(&format!("SET key:{at} 1"))).collect::<Vec<_>>());
-    cluster.nodes.iter().for_each(NodeProcess::pause);
-    // Each node runs for a quarter of the time, and never together with another one.
-    for turn in (0..).take_while(|turn| *turn < 200 || !writer.is_finished()) {
-        let node = cluster.nodes.get(turn % 4).inspect(|node| node.resume());
-        thread::sleep(Duration::from_millis(25));
-        node.inspect(|node| node.pause());
-    }
-    cluster.nodes.iter().for_each(NodeProcess::resume);
-    assert_eq!(writer.join().unwrap(), vec![Reply::ok(); 20]);
-    assert!(cluster.nodes.iter().all(|node| !node.output().contains("declared down")));
-}
+mod alone {
+    use super::*;
 
-#[test]
-fn a_loaded_value_waits_for_a_silent_replica_beyond_the_load_timeout() {
-    let database =
-        Database::start("CREATE TABLE things (id int PRIMARY KEY, name text); INSERT INTO things VALUES (1, 'one');");
-    let args = format!("--origin {} --origin-load-timeout 2s --node-timeout 8s", database.url());
-    let cluster = Cluster::start(ClusterOptions { config: Some(GROUPS.to_owned()), ..ClusterOptions::with(&args) });
-    let owner = cluster.owner_of("thing:1");
-    let follows = |node: &usize| cluster.nodes[*node].info("cluster", "raft_role").is_some_and(|role| role != "leader");
-    let replica = cluster.others(owner).into_iter().find(follows).expect("a cluster has one leader");
-    let mut client = cluster.nodes[owner].connect();
-    cluster.nodes[replica].pause();
-    // The load waits for this write, because both keys have the same slot.
-    assert_eq!(client.command("SET {thing:1}other value"), Reply::ok());
-    let reader = thread::spawn(move || client.command("GET thing:1"));
-    // The length of the fault: more than the load timeout, and less than the node timeout.
-    thread::sleep(Duration::from_secs(4));
-    let has_waited = !reader.is_finished();
-    cluster.nodes[replica].resume();
-    assert_eq!(reader.join().unwrap(), Reply::bulk("one"));
-    assert!(has_waited, "the value was served while a replica lacked an earlier change");
+    #[test]
+    fn a_longer_node_timeout_lets_throttled_nodes_serve() {
+        let cluster = Cluster::start(ClusterOptions::with("--node-timeout 8s --min-acks 2"));
+        let mut client = cluster.nodes[0].connect();
+        let writer =
+            thread::spawn(move || (0..20).map(|at| client.command(&format!("SET key:{at} 1"))).collect::<Vec<_>>());
+        cluster.nodes.iter().for_each(NodeProcess::pause);
+        // Each node runs for a quarter of the time, and never together with another one.
+        for turn in (0..).take_while(|turn| *turn < 200 || !writer.is_finished()) {
+            let node = cluster.nodes.get(turn % 4).inspect(|node| node.resume());
+            thread::sleep(Duration::from_millis(25));
+            node.inspect(|node| node.pause());
+        }
+        cluster.nodes.iter().for_each(NodeProcess::resume);
+        assert_eq!(writer.join().unwrap(), vec![Reply::ok(); 20]);
+        assert!(cluster.nodes.iter().all(|node| !node.output().contains("declared down")));
+    }
+
+    #[test]
+    fn a_loaded_value_waits_for_a_silent_replica_beyond_the_load_timeout() {
+        let database = Database::start(
+            "CREATE TABLE things (id int PRIMARY KEY, name text); INSERT INTO things VALUES (1, 'one');",
+        );
+        let args = format!("--origin {} --origin-load-timeout 2s --node-timeout 8s", database.url());
+        let cluster = Cluster::start(ClusterOptions { config: Some(GROUPS.to_owned()), ..ClusterOptions::with(&args) });
+        let owner = cluster.owner_of("thing:1");
+        let follows =
+            |node: &usize| cluster.nodes[*node].info("cluster", "raft_role").is_some_and(|role| role != "leader");
+        let replica = cluster.others(owner).into_iter().find(follows).expect("a cluster has one leader");
+        let mut client = cluster.nodes[owner].connect();
+        cluster.nodes[replica].pause();
+        // The load waits for this write, because both keys have the same slot.
+        assert_eq!(client.command("SET {thing:1}other value"), Reply::ok());
+        let reader = thread::spawn(move || client.command("GET thing:1"));
+        // The length of the fault: more than the load timeout, and less than the node timeout.
+        thread::sleep(Duration::from_secs(4));
+        let has_waited = !reader.is_finished();
+        cluster.nodes[replica].resume();
+        assert_eq!(reader.join().unwrap(), Reply::bulk("one"));
+        assert!(has_waited, "the value was served while a replica lacked an earlier change");
+    }
 }

@@ -105,16 +105,6 @@ fn one_node_recovers_from_its_memory_or_its_snapshot() {
     }
 }
 
-#[test]
-fn kills_during_saves_tear_no_transaction_and_bring_back_no_old_value() {
-    check_kills("spread", |writer, part| format!("{{{writer}}}:{part}"));
-}
-
-#[test]
-fn kills_during_saves_tear_no_transaction_of_several_slots() {
-    check_kills("together", |writer, part| format!("{writer}:{part}"));
-}
-
 /// Kills all nodes, or one, while they save. After the end of all nodes, each writer's keys must
 /// show the same number of transactions, at least that of the last complete save. After the end of
 /// one node, they must show each acknowledged transaction.
@@ -219,5 +209,19 @@ impl Writer {
         assert!(counts.iter().all(|other| *other == counts[0]), "a transaction is torn: {counts:?}");
         assert!((least..=self.acknowledged.load(SeqCst) + 1).contains(&count), "{a} is {count}, but was {least}");
         self.acknowledged.store(count, SeqCst);
+    }
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn kills_during_saves_tear_no_transaction_and_bring_back_no_old_value() {
+        check_kills("spread", |writer, part| format!("{{{writer}}}:{part}"));
+    }
+
+    #[test]
+    fn kills_during_saves_tear_no_transaction_of_several_slots() {
+        check_kills("together", |writer, part| format!("{writer}:{part}"));
     }
 }

@@ -62,25 +62,6 @@ fn mutations() -> Vec<Mutation> {
 }
 
 #[test]
-fn no_stale_value_is_served_under_faults() {
-    let check = default_check();
-    println!("seed {}", check.seed);
-    let report = checker::check(&check);
-    println!("Forebay: {report}");
-    assert!(!report.has_faults(), "seed {}", check.seed);
-    assert!(report.reads > 1_000 && report.commits > 100, "too few reads or commits for a check");
-    assert!(report.replica_reads > 0, "no replica has answered a read");
-    assert!(report.own_reads.are_enough(), "too few reads of own commits");
-}
-
-#[test]
-fn the_checker_finds_stale_values_when_changes_remove_no_keys() {
-    let mutation = *MUTATIONS.iter().find(|mutation| mutation.guard == "drop").expect("a known guard");
-    let report = checker::check(&Check { duration: Duration::from_secs(3), ..without(mutation) });
-    assert!(report.has_faults(), "{report}");
-}
-
-#[test]
 fn no_value_is_older_than_the_limit_and_the_audit_raises_no_alarm() {
     let report = ages::check(&Strain::ALL, sizes::check_time(0), "PING");
     println!("{report:?}");
@@ -133,5 +114,28 @@ fn without(mutation: Mutation) -> Check {
         mutation: Some(mutation),
         duration: MUST_SHOW,
         ..default_check()
+    }
+}
+
+mod checkers {
+    use super::*;
+
+    #[test]
+    fn no_stale_value_is_served_under_faults() {
+        let check = default_check();
+        println!("seed {}", check.seed);
+        let report = checker::check(&check);
+        println!("Forebay: {report}");
+        assert!(!report.has_faults(), "seed {}", check.seed);
+        assert!(report.reads > 1_000 && report.commits > 100, "too few reads or commits for a check");
+        assert!(report.replica_reads > 0, "no replica has answered a read");
+        assert!(report.own_reads.are_enough(), "too few reads of own commits");
+    }
+
+    #[test]
+    fn the_checker_finds_stale_values_when_changes_remove_no_keys() {
+        let mutation = *MUTATIONS.iter().find(|mutation| mutation.guard == "drop").expect("a known guard");
+        let report = checker::check(&Check { duration: Duration::from_secs(3), ..without(mutation) });
+        assert!(report.has_faults(), "{report}");
     }
 }

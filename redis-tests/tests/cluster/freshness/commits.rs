@@ -157,6 +157,116 @@ mod faults {
         }
     }
 
+    /// First the feed leader hangs, and then another node. The other nodes must get the changes of
+    /// their keys before the hanging node continues. Each row changes in a transaction of its own. The
+    /// feed leader applies only a limited number of transactions at the same time, and more than this
+    /// number wait for the hanging node.
+    #[test]
+    #[ignore = "long: run it by make test-long"]
+    fn changes_invalidate_the_keys_of_other_nodes_while_a_node_hangs() {
+        let (database, cluster) = start();
+        for role in ["the feed leader", "another node"] {
+            let follows =
+                |node: &usize| cluster.nodes[*node].info("forebay", "feed_wal").as_deref() == Some("following");
+            let feed_leader = (0..3).find(follows).expect("a node follows the feed");
+            let victim = if role == "another node" { (feed_leader + 1) % 3 } else { feed_leader };
+            let (commits, should_stop) = (Mutex::new(vec![Instant::now()]), AtomicBool::new(false));
+            let commit = || {
+                let next = commits.lock().expect("no reader panicked").len();
+                database.sql(&format!(
+                "DO $$ BEGIN FOR n IN 1..{ROWS} LOOP UPDATE things SET name = '{next} ' || id WHERE id = n; COMMIT; END LOOP; END $$"
+            ));
+                commits.lock().expect("no reader panicked").push(Instant::now());
+                next
+            };
+            let first = commit();
+            await_all(&mut cluster.nodes.iter().map(NodeProcess::connect).collect::<Vec<_>>(), &first.to_string());
+            cluster.nodes[victim].pause();
+            let living = cluster.others(victim);
+            thread::scope(|scope| {
+                let read = |node: usize| longest_delay(&cluster, node, &commits, &should_stop);
+                let readers: Vec<_> = living.iter().map(|node| scope.spawn(move || read(*node))).collect();
+                let stop = StopOnDrop::new(&should_stop);
+                let began = Instant::now();
+                while began.elapsed() < HANGS {
+                    commit();
+                    thread::sleep(Duration::from_millis(100));
+                }
+                let last = commit();
+                let mut clients: Vec<Connection> = living.iter().map(|node| cluster.nodes[*node].connect()).collect();
+                await_all(&mut clients, &last.to_string());
+                drop(stop);
+                let delay =
+                    readers.into_iter().map(|reader| reader.join().expect("it reads")).max().unwrap_or_default();
+                println!("{role} hangs: the other nodes serve replaced rows for {delay:?} at most");
+            });
+            cluster.nodes[victim].resume();
+            cluster.await_settled();
+            cluster.await_feed("wal");
+        }
+    }
+}
+
+/// Switches a protection against stale values on (`1`) or off (`0`), on all nodes.
+fn set_guard(cluster: &Cluster, guard: &str, is_there: &str) {
+    for node in &cluster.nodes {
+        assert_eq!(node.connect().command(&format!("DEBUG GUARD {guard} {is_there}")), Reply::ok());
+    }
+}
+
+/// The number of samples that the meter has counted for a place and kind, such as `stale_100ms` at
+/// `owner`.
+fn count(node: &NodeProcess, place: &str, kind: &str) -> u64 {
+    let counts = node.info("forebay", &format!("freshness_{place}")).expect("counts");
+    let count = counts.split(',').find_map(|count| count.strip_prefix(kind)?.strip_prefix('='));
+    count.and_then(|count| count.parse().ok()).unwrap_or_else(|| panic!("no {kind} in {counts}"))
+}
+
+fn printed(cluster: &Cluster) -> String {
+    let fields = ["owner", "replica"].map(|place| format!("freshness_{place}"));
+    let fields =
+        fields.map(|field| format!("{field}: {}\n", cluster.nodes[0].info("forebay", &field).unwrap_or_default()));
+    let alarms = |node: &NodeProcess| {
+        let delay = node.info("forebay", "change_delay_max_us").unwrap_or_default();
+        let output = node.output();
+        let lines = output.lines().filter(|line| line.contains("the database has replaced"));
+        lines.map(|line| format!("{line}\n")).chain([format!("{node}: at most {delay} us late\n")]).collect::<String>()
+    };
+    fields.into_iter().chain(cluster.nodes.iter().map(alarms)).collect()
+}
+
+fn start() -> (Database, Cluster) {
+    start_with(ClusterOptions::default())
+}
+
+fn start_with(options: ClusterOptions) -> (Database, Cluster) {
+    let database = Database::start(&format!(
+        "CREATE TABLE things (id int PRIMARY KEY, name text NOT NULL); \
+         INSERT INTO things SELECT n, 'thing ' || n FROM generate_series(1, {ROWS}) n;"
+    ));
+    let cluster = Cluster::start(options.in_front_of(&database.url(), GROUPS));
+    cluster.await_feed("wal");
+    (database, cluster)
+}
+
+/// Waits until every client reads the value `{name} {id}` for every row.
+fn await_all(clients: &mut [Connection], name: &str) {
+    for client in clients {
+        for id in 1..=ROWS {
+            let (line, expected) = (format!("GET thing:{id}"), Reply::bulk(&format!("{name} {id}")));
+            let mut last = Reply::NilBulk;
+            let is_there = || {
+                last = client.command(&line);
+                last == expected
+            };
+            assert!(eventually(TIMEOUT, is_there), "{line} -> {last}, expected {expected}");
+        }
+    }
+}
+
+mod alone {
+    use super::*;
+
     /// Many clients on all nodes read one key all the time. Meanwhile, the key's row changes again and
     /// again, and the node that owns the key is killed.
     #[test]
@@ -263,111 +373,5 @@ mod faults {
         };
         assert_eq!(went_back("1"), 0);
         assert!(went_back("0") > 0, "no stale value without the wait for replicas");
-    }
-
-    /// First the feed leader hangs, and then another node. The other nodes must get the changes of
-    /// their keys before the hanging node continues. Each row changes in a transaction of its own. The
-    /// feed leader applies only a limited number of transactions at the same time, and more than this
-    /// number wait for the hanging node.
-    #[test]
-    #[ignore = "long: run it by make test-long"]
-    fn changes_invalidate_the_keys_of_other_nodes_while_a_node_hangs() {
-        let (database, cluster) = start();
-        for role in ["the feed leader", "another node"] {
-            let follows =
-                |node: &usize| cluster.nodes[*node].info("forebay", "feed_wal").as_deref() == Some("following");
-            let feed_leader = (0..3).find(follows).expect("a node follows the feed");
-            let victim = if role == "another node" { (feed_leader + 1) % 3 } else { feed_leader };
-            let (commits, should_stop) = (Mutex::new(vec![Instant::now()]), AtomicBool::new(false));
-            let commit = || {
-                let next = commits.lock().expect("no reader panicked").len();
-                database.sql(&format!(
-                "DO $$ BEGIN FOR n IN 1..{ROWS} LOOP UPDATE things SET name = '{next} ' || id WHERE id = n; COMMIT; END LOOP; END $$"
-            ));
-                commits.lock().expect("no reader panicked").push(Instant::now());
-                next
-            };
-            let first = commit();
-            await_all(&mut cluster.nodes.iter().map(NodeProcess::connect).collect::<Vec<_>>(), &first.to_string());
-            cluster.nodes[victim].pause();
-            let living = cluster.others(victim);
-            thread::scope(|scope| {
-                let read = |node: usize| longest_delay(&cluster, node, &commits, &should_stop);
-                let readers: Vec<_> = living.iter().map(|node| scope.spawn(move || read(*node))).collect();
-                let stop = StopOnDrop::new(&should_stop);
-                let began = Instant::now();
-                while began.elapsed() < HANGS {
-                    commit();
-                    thread::sleep(Duration::from_millis(100));
-                }
-                let last = commit();
-                let mut clients: Vec<Connection> = living.iter().map(|node| cluster.nodes[*node].connect()).collect();
-                await_all(&mut clients, &last.to_string());
-                drop(stop);
-                let delay =
-                    readers.into_iter().map(|reader| reader.join().expect("it reads")).max().unwrap_or_default();
-                println!("{role} hangs: the other nodes serve replaced rows for {delay:?} at most");
-            });
-            cluster.nodes[victim].resume();
-            cluster.await_settled();
-            cluster.await_feed("wal");
-        }
-    }
-}
-
-/// Switches a protection against stale values on (`1`) or off (`0`), on all nodes.
-fn set_guard(cluster: &Cluster, guard: &str, is_there: &str) {
-    for node in &cluster.nodes {
-        assert_eq!(node.connect().command(&format!("DEBUG GUARD {guard} {is_there}")), Reply::ok());
-    }
-}
-
-/// The number of samples that the meter has counted for a place and kind, such as `stale_100ms` at
-/// `owner`.
-fn count(node: &NodeProcess, place: &str, kind: &str) -> u64 {
-    let counts = node.info("forebay", &format!("freshness_{place}")).expect("counts");
-    let count = counts.split(',').find_map(|count| count.strip_prefix(kind)?.strip_prefix('='));
-    count.and_then(|count| count.parse().ok()).unwrap_or_else(|| panic!("no {kind} in {counts}"))
-}
-
-fn printed(cluster: &Cluster) -> String {
-    let fields = ["owner", "replica"].map(|place| format!("freshness_{place}"));
-    let fields =
-        fields.map(|field| format!("{field}: {}\n", cluster.nodes[0].info("forebay", &field).unwrap_or_default()));
-    let alarms = |node: &NodeProcess| {
-        let delay = node.info("forebay", "change_delay_max_us").unwrap_or_default();
-        let output = node.output();
-        let lines = output.lines().filter(|line| line.contains("the database has replaced"));
-        lines.map(|line| format!("{line}\n")).chain([format!("{node}: at most {delay} us late\n")]).collect::<String>()
-    };
-    fields.into_iter().chain(cluster.nodes.iter().map(alarms)).collect()
-}
-
-fn start() -> (Database, Cluster) {
-    start_with(ClusterOptions::default())
-}
-
-fn start_with(options: ClusterOptions) -> (Database, Cluster) {
-    let database = Database::start(&format!(
-        "CREATE TABLE things (id int PRIMARY KEY, name text NOT NULL); \
-         INSERT INTO things SELECT n, 'thing ' || n FROM generate_series(1, {ROWS}) n;"
-    ));
-    let cluster = Cluster::start(options.in_front_of(&database.url(), GROUPS));
-    cluster.await_feed("wal");
-    (database, cluster)
-}
-
-/// Waits until every client reads the value `{name} {id}` for every row.
-fn await_all(clients: &mut [Connection], name: &str) {
-    for client in clients {
-        for id in 1..=ROWS {
-            let (line, expected) = (format!("GET thing:{id}"), Reply::bulk(&format!("{name} {id}")));
-            let mut last = Reply::NilBulk;
-            let is_there = || {
-                last = client.command(&line);
-                last == expected
-            };
-            assert!(eventually(TIMEOUT, is_there), "{line} -> {last}, expected {expected}");
-        }
     }
 }

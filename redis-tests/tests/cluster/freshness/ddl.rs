@@ -37,23 +37,27 @@ fn all_nodes_leave_a_database_that_is_dropped() {
     assert_eq!(session.run(&query("t")), "new");
 }
 
-#[test]
-fn a_migration_outlasts_the_feed_leader() {
-    let (database, mut cluster) = start();
-    let (_first, port) = sidecar(&database, cluster.nodes[0].address());
-    Session::open(port, "postgres", "shop").await_hits(&database, &[query("t")]);
-    let leader = feed_leader(&cluster);
-    let other = (leader + 1) % 3;
-    let (_second, port) = sidecar(&database, cluster.nodes[other].address());
-    let mut session = Session::open(port, "postgres", "shop");
-    session.run("BEGIN; ALTER TABLE t DROP CONSTRAINT t_pkey");
-    assert_eq!(session.run(PUBLISHED), "0");
+mod faults {
+    use super::*;
 
-    cluster.nodes[leader].kill();
-    cluster.nodes[other].connect().await_reply("FOREBAY.SYNC", &Reply::ok());
-    session.run("UPDATE t SET name = 'new'");
-    session.run("ALTER TABLE t ADD PRIMARY KEY (id); COMMIT");
-    assert_eq!(session.run(&query("t")), "new");
-    session.await_hits(&database, &[query("t")]);
-    assert_eq!(session.run(&query("t")), "new");
+    #[test]
+    fn a_migration_outlasts_the_feed_leader() {
+        let (database, mut cluster) = start();
+        let (_first, port) = sidecar(&database, cluster.nodes[0].address());
+        Session::open(port, "postgres", "shop").await_hits(&database, &[query("t")]);
+        let leader = feed_leader(&cluster);
+        let other = (leader + 1) % 3;
+        let (_second, port) = sidecar(&database, cluster.nodes[other].address());
+        let mut session = Session::open(port, "postgres", "shop");
+        session.run("BEGIN; ALTER TABLE t DROP CONSTRAINT t_pkey");
+        assert_eq!(session.run(PUBLISHED), "0");
+
+        cluster.nodes[leader].kill();
+        cluster.nodes[other].connect().await_reply("FOREBAY.SYNC", &Reply::ok());
+        session.run("UPDATE t SET name = 'new'");
+        session.run("ALTER TABLE t ADD PRIMARY KEY (id); COMMIT");
+        assert_eq!(session.run(&query("t")), "new");
+        session.await_hits(&database, &[query("t")]);
+        assert_eq!(session.run(&query("t")), "new");
+    }
 }

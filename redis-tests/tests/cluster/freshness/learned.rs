@@ -13,33 +13,6 @@ use crate::postgres::feeds::sync::SYNC;
 use crate::postgres::queries::learned::{NAME, ONE, SCHEMA};
 
 #[test]
-fn all_processes_answer_a_learned_query_before_and_after_a_failover() {
-    let database = Database::start(SCHEMA);
-    let mut cluster = Cluster::start(ClusterOptions::with(&format!("--origin {} --queries", database.url())));
-    cluster.add_frontend(&[0, 1, 2]);
-    let mut frontend = cluster.frontends[0].connect();
-    let Answer::Rows { digest, .. } = frontend.learn(&[(NAME, ONE)]).remove(0) else { panic!("it is not cached") };
-    let assert_fresh = |cluster: &Cluster, name: &str| {
-        let mut clients = Vec::from_iter(cluster.running().chain(&cluster.frontends).map(|node| node.connect()));
-        for round in 0..3 {
-            database.sql(&format!("UPDATE users SET name = '{name}{round}'"));
-            clients[round].await_reply(SYNC, &Reply::ok());
-            for (client, id) in clients.iter_mut().zip([1, 2, 3, 1]) {
-                assert_eq!(client.await_rows(&digest, &format!(r#"["{id}"]"#)), format!(r#"[["{name}{round}"]]"#));
-            }
-        }
-    };
-    assert_fresh(&cluster, "before");
-    assert!(frontend.command("FOREBAY.QUERIES").to_string().contains(NAME));
-
-    let follows = |node: &usize| cluster.nodes[*node].info("forebay", "feed_wal").as_deref() == Some("following");
-    let feed_leader = (0..3).find(follows).expect("a node follows the feed");
-    cluster.nodes[feed_leader].kill();
-    assert_fresh(&cluster, "after");
-    assert_eq!(frontend.await_rows("SELECT count(*) FROM teams", "[]"), r#"[["2"]]"#);
-}
-
-#[test]
 fn every_result_of_random_queries_equals_that_in_psql() {
     let database = Database::start_with(ROLE, &[("jit", "off")]);
     let url = database.url().replace("postgres@", "app@");
@@ -82,4 +55,35 @@ fn compare(client: &mut Connection, app: &mut Psql, group: &Group) -> usize {
         }
     }
     compared
+}
+
+mod faults {
+    use super::*;
+
+    #[test]
+    fn all_processes_answer_a_learned_query_before_and_after_a_failover() {
+        let database = Database::start(SCHEMA);
+        let mut cluster = Cluster::start(ClusterOptions::with(&format!("--origin {} --queries", database.url())));
+        cluster.add_frontend(&[0, 1, 2]);
+        let mut frontend = cluster.frontends[0].connect();
+        let Answer::Rows { digest, .. } = frontend.learn(&[(NAME, ONE)]).remove(0) else { panic!("it is not cached") };
+        let assert_fresh = |cluster: &Cluster, name: &str| {
+            let mut clients = Vec::from_iter(cluster.running().chain(&cluster.frontends).map(|node| node.connect()));
+            for round in 0..3 {
+                database.sql(&format!("UPDATE users SET name = '{name}{round}'"));
+                clients[round].await_reply(SYNC, &Reply::ok());
+                for (client, id) in clients.iter_mut().zip([1, 2, 3, 1]) {
+                    assert_eq!(client.await_rows(&digest, &format!(r#"["{id}"]"#)), format!(r#"[["{name}{round}"]]"#));
+                }
+            }
+        };
+        assert_fresh(&cluster, "before");
+        assert!(frontend.command("FOREBAY.QUERIES").to_string().contains(NAME));
+
+        let follows = |node: &usize| cluster.nodes[*node].info("forebay", "feed_wal").as_deref() == Some("following");
+        let feed_leader = (0..3).find(follows).expect("a node follows the feed");
+        cluster.nodes[feed_leader].kill();
+        assert_fresh(&cluster, "after");
+        assert_eq!(frontend.await_rows("SELECT count(*) FROM teams", "[]"), r#"[["2"]]"#);
+    }
 }

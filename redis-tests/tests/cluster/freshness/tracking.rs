@@ -251,78 +251,6 @@ mod faults {
         keys.iter().for_each(|key| drop(writer.command(&format!("SET {key} 2"))));
         caches.iter_mut().for_each(|cache| await_cached(cache, 0));
     }
-
-    /// Some clients write while others cache what they read. Meanwhile nodes are killed, paused,
-    /// restarted, and hand over their slots. After the last write, no cache has a stale value.
-    #[test]
-    fn no_client_cache_stays_stale_while_owners_fail() {
-        let mut cluster = Cluster::start(ClusterOptions::default());
-        let frontend = cluster.add_frontend(&[0]);
-        let keys = names();
-        let addresses = [cluster.nodes[0].address(), cluster.frontends[frontend].address()];
-        let (should_stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
-        let caches = thread::scope(|scope| {
-            let (should_stop, written, keys) = (&should_stop, &written, &keys);
-            let readers: Vec<_> = addresses
-                .into_iter()
-                .flat_map(|address| ["", "BCAST", "NOLOOP"].map(|options| (address, options)))
-                .map(|(address, options)| scope.spawn(move || read_until(address, options, keys, should_stop)))
-                .collect();
-            let writers: Vec<_> = addresses
-                .into_iter()
-                .map(|address| scope.spawn(move || write_until(address, keys, should_stop, written)))
-                .collect();
-            let over = StopOnDrop::new(should_stop);
-            let more = |count: u64| {
-                let goal = written.load(Relaxed) + count;
-                assert!(eventually(TIMEOUT, || written.load(Relaxed) >= goal), "writes have stopped");
-            };
-            more(1_000);
-            for round in 0..2 {
-                let victim = 1 + round;
-                cluster.nodes[victim].kill();
-                more(500);
-                cluster.nodes[victim].restart();
-                cluster.await_settled();
-                more(500);
-                cluster.nodes[victim].terminate();
-                assert!(cluster.nodes[victim].await_end().success());
-                more(500);
-                cluster.nodes[victim].restart();
-                cluster.await_settled();
-                cluster.nodes[victim].pause();
-                more(200);
-                cluster.nodes[victim].resume();
-                cluster.await_settled();
-                more(500);
-            }
-            drop(over);
-            writers.into_iter().for_each(|writer| writer.join().expect("no panic"));
-            readers.into_iter().map(|reader| reader.join().expect("no panic")).collect::<Vec<_>>()
-        });
-        let mut client = cluster.nodes[2].connect();
-        client.speak(Protocol::Resp3);
-        for mut cache in caches {
-            println!(
-                "{} hits, {} keys invalidated, {} invalidations of all keys, {} still cached",
-                cache.hits,
-                cache.invalidated,
-                cache.flushed,
-                cache.len()
-            );
-            assert!(cache.hits > 0 && cache.invalidated > 0);
-            for key in &keys {
-                let (mut cached, mut now) = (None, Reply::Null);
-                let is_fresh = || {
-                    now = client.command(&format!("GET {key}"));
-                    cache.apply_invalidations();
-                    cached = cache.cached(key).cloned();
-                    cached.as_ref().is_none_or(|cached| *cached == now)
-                };
-                assert!(eventually(TIMEOUT, is_fresh), "{key} is {now}, but {cached:?} in the cache");
-            }
-        }
-    }
 }
 
 fn read_until(address: SocketAddr, options: &str, keys: &[String], should_stop: &AtomicBool) -> NearCache {
@@ -396,4 +324,80 @@ fn await_all_cached(cache: &mut NearCache, keys: &[String]) {
         cache.len() == keys.len()
     };
     assert!(eventually(TIMEOUT, is_so), "only {} keys are cached", cache.len());
+}
+
+mod checkers {
+    use super::*;
+
+    /// Some clients write while others cache what they read. Meanwhile nodes are killed, paused,
+    /// restarted, and hand over their slots. After the last write, no cache has a stale value.
+    #[test]
+    fn no_client_cache_stays_stale_while_owners_fail() {
+        let mut cluster = Cluster::start(ClusterOptions::default());
+        let frontend = cluster.add_frontend(&[0]);
+        let keys = names();
+        let addresses = [cluster.nodes[0].address(), cluster.frontends[frontend].address()];
+        let (should_stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
+        let caches = thread::scope(|scope| {
+            let (should_stop, written, keys) = (&should_stop, &written, &keys);
+            let readers: Vec<_> = addresses
+                .into_iter()
+                .flat_map(|address| ["", "BCAST", "NOLOOP"].map(|options| (address, options)))
+                .map(|(address, options)| scope.spawn(move || read_until(address, options, keys, should_stop)))
+                .collect();
+            let writers: Vec<_> = addresses
+                .into_iter()
+                .map(|address| scope.spawn(move || write_until(address, keys, should_stop, written)))
+                .collect();
+            let over = StopOnDrop::new(should_stop);
+            let more = |count: u64| {
+                let goal = written.load(Relaxed) + count;
+                assert!(eventually(TIMEOUT, || written.load(Relaxed) >= goal), "writes have stopped");
+            };
+            more(1_000);
+            for round in 0..2 {
+                let victim = 1 + round;
+                cluster.nodes[victim].kill();
+                more(500);
+                cluster.nodes[victim].restart();
+                cluster.await_settled();
+                more(500);
+                cluster.nodes[victim].terminate();
+                assert!(cluster.nodes[victim].await_end().success());
+                more(500);
+                cluster.nodes[victim].restart();
+                cluster.await_settled();
+                cluster.nodes[victim].pause();
+                more(200);
+                cluster.nodes[victim].resume();
+                cluster.await_settled();
+                more(500);
+            }
+            drop(over);
+            writers.into_iter().for_each(|writer| writer.join().expect("no panic"));
+            readers.into_iter().map(|reader| reader.join().expect("no panic")).collect::<Vec<_>>()
+        });
+        let mut client = cluster.nodes[2].connect();
+        client.speak(Protocol::Resp3);
+        for mut cache in caches {
+            println!(
+                "{} hits, {} keys invalidated, {} invalidations of all keys, {} still cached",
+                cache.hits,
+                cache.invalidated,
+                cache.flushed,
+                cache.len()
+            );
+            assert!(cache.hits > 0 && cache.invalidated > 0);
+            for key in &keys {
+                let (mut cached, mut now) = (None, Reply::Null);
+                let is_fresh = || {
+                    now = client.command(&format!("GET {key}"));
+                    cache.apply_invalidations();
+                    cached = cache.cached(key).cloned();
+                    cached.as_ref().is_none_or(|cached| *cached == now)
+                };
+                assert!(eventually(TIMEOUT, is_fresh), "{key} is {now}, but {cached:?} in the cache");
+            }
+        }
+    }
 }

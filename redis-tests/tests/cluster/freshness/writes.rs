@@ -155,86 +155,6 @@ fn increments_keep_concurrent_changes_of_the_same_row() {
 mod faults {
     use super::*;
 
-    #[test]
-    fn write_through_is_linearizable_while_nodes_die() {
-        let (database, mut cluster) = start("through");
-        let registers = begin(&cluster);
-        for victim in 0..cluster.nodes.len() {
-            cluster.nodes[victim].kill();
-            registers.await_writes(ENOUGH, TIMEOUT);
-            cluster.nodes[victim].restart();
-            cluster.await_settled();
-            registers.await_writes(ENOUGH, TIMEOUT);
-        }
-        assert_consistent(&database, &cluster, registers);
-    }
-
-    /// A node joins and shuts down cleanly, so slots move during the writes.
-    #[test]
-    fn write_through_is_linearizable_while_slots_move() {
-        let (database, mut cluster) = start("through");
-        let registers = begin(&cluster);
-        let added = cluster.add();
-        registers.await_writes(2 * ENOUGH, TIMEOUT);
-        cluster.await_settled();
-        cluster.nodes[added].terminate();
-        registers.await_writes(2 * ENOUGH, TIMEOUT);
-        cluster.nodes[added].await_end();
-        assert_consistent(&database, &cluster, registers);
-    }
-
-    /// The first node keeps running, while the other nodes shut down and return, one after the other.
-    /// Clients of the first node write many keys, and each node owns some of them. No reply may be an
-    /// error, such as one that says that the result is unknown.
-    #[test]
-    fn write_through_has_no_errors_while_other_nodes_restart() {
-        let (_database, mut cluster) = start("through");
-        let (address, writes, should_stop) = (cluster.nodes[0].address(), AtomicU64::new(0), AtomicBool::new(false));
-        let write = |first: u32| {
-            let (mut client, mut slowest) = (Connection::open(address).expect("the node accepts"), Duration::ZERO);
-            for id in (first..).step_by(WRITERS).take_while(|_| !should_stop.load(Relaxed)) {
-                let began = Instant::now();
-                assert_eq!(client.command(&format!("SET register:{id} {id}")), Reply::ok(), "register:{id}");
-                slowest = slowest.max(began.elapsed());
-                writes.fetch_add(1, Relaxed);
-            }
-            slowest
-        };
-        let write = &write;
-        thread::scope(|scope| {
-            let writers: Vec<_> = (1..=WRITERS as u32).map(|first| scope.spawn(move || write(first))).collect();
-            let stop = StopOnDrop::new(&should_stop);
-            for node in 1..cluster.nodes.len() {
-                restart_all(&mut cluster.nodes[node..=node]);
-                cluster.await_settled();
-                let seen = writes.load(Relaxed);
-                assert!(eventually(TIMEOUT, || writes.load(Relaxed) > seen + ENOUGH), "the writers are stuck");
-            }
-            drop(stop);
-            let slowest = writers.into_iter().map(|writer| writer.join().expect("all writes succeed")).max();
-            println!("{} writes, the slowest took {slowest:?}", writes.load(Relaxed));
-        });
-    }
-
-    #[test]
-    fn write_behind_loses_nothing_while_nodes_die() {
-        let (mut database, mut cluster) = start("behind");
-        let registers = begin(&cluster);
-        for victim in 0..cluster.nodes.len() {
-            cluster.nodes[victim].kill();
-            registers.await_writes(ENOUGH, TIMEOUT);
-            if victim == 1 {
-                database.stop();
-                registers.await_writes(ENOUGH, TIMEOUT);
-                database.start_again();
-            }
-            cluster.nodes[victim].restart();
-            cluster.await_settled();
-            registers.await_writes(ENOUGH, TIMEOUT);
-        }
-        assert_consistent(&database, &cluster, registers);
-    }
-
     /// All nodes are killed during a database outage. Their journals have the acknowledged writes.
     #[test]
     fn write_behind_resumes_after_all_nodes_were_killed() {
@@ -432,4 +352,92 @@ fn assert_right(history: &History, finally: &[(u32, Option<u64>)]) {
     assert!(losses.is_empty(), "{} keys lost an acknowledged write, first: {}", losses.len(), losses[0]);
     let violations = linearizability::violations(history);
     assert!(violations.is_empty(), "{} keys are not linearizable, first: {}", violations.len(), violations[0]);
+}
+
+mod checkers {
+    use super::*;
+
+    #[test]
+    fn write_through_is_linearizable_while_nodes_die() {
+        let (database, mut cluster) = start("through");
+        let registers = begin(&cluster);
+        for victim in 0..cluster.nodes.len() {
+            cluster.nodes[victim].kill();
+            registers.await_writes(ENOUGH, TIMEOUT);
+            cluster.nodes[victim].restart();
+            cluster.await_settled();
+            registers.await_writes(ENOUGH, TIMEOUT);
+        }
+        assert_consistent(&database, &cluster, registers);
+    }
+
+    #[test]
+    fn write_behind_loses_nothing_while_nodes_die() {
+        let (mut database, mut cluster) = start("behind");
+        let registers = begin(&cluster);
+        for victim in 0..cluster.nodes.len() {
+            cluster.nodes[victim].kill();
+            registers.await_writes(ENOUGH, TIMEOUT);
+            if victim == 1 {
+                database.stop();
+                registers.await_writes(ENOUGH, TIMEOUT);
+                database.start_again();
+            }
+            cluster.nodes[victim].restart();
+            cluster.await_settled();
+            registers.await_writes(ENOUGH, TIMEOUT);
+        }
+        assert_consistent(&database, &cluster, registers);
+    }
+}
+
+mod alone {
+    use super::*;
+
+    /// A node joins and shuts down cleanly, so slots move during the writes.
+    #[test]
+    fn write_through_is_linearizable_while_slots_move() {
+        let (database, mut cluster) = start("through");
+        let registers = begin(&cluster);
+        let added = cluster.add();
+        registers.await_writes(2 * ENOUGH, TIMEOUT);
+        cluster.await_settled();
+        cluster.nodes[added].terminate();
+        registers.await_writes(2 * ENOUGH, TIMEOUT);
+        cluster.nodes[added].await_end();
+        assert_consistent(&database, &cluster, registers);
+    }
+
+    /// The first node keeps running, while the other nodes shut down and return, one after the other.
+    /// Clients of the first node write many keys, and each node owns some of them. No reply may be an
+    /// error, such as one that says that the result is unknown.
+    #[test]
+    fn write_through_has_no_errors_while_other_nodes_restart() {
+        let (_database, mut cluster) = start("through");
+        let (address, writes, should_stop) = (cluster.nodes[0].address(), AtomicU64::new(0), AtomicBool::new(false));
+        let write = |first: u32| {
+            let (mut client, mut slowest) = (Connection::open(address).expect("the node accepts"), Duration::ZERO);
+            for id in (first..).step_by(WRITERS).take_while(|_| !should_stop.load(Relaxed)) {
+                let began = Instant::now();
+                assert_eq!(client.command(&format!("SET register:{id} {id}")), Reply::ok(), "register:{id}");
+                slowest = slowest.max(began.elapsed());
+                writes.fetch_add(1, Relaxed);
+            }
+            slowest
+        };
+        let write = &write;
+        thread::scope(|scope| {
+            let writers: Vec<_> = (1..=WRITERS as u32).map(|first| scope.spawn(move || write(first))).collect();
+            let stop = StopOnDrop::new(&should_stop);
+            for node in 1..cluster.nodes.len() {
+                restart_all(&mut cluster.nodes[node..=node]);
+                cluster.await_settled();
+                let seen = writes.load(Relaxed);
+                assert!(eventually(TIMEOUT, || writes.load(Relaxed) > seen + ENOUGH), "the writers are stuck");
+            }
+            drop(stop);
+            let slowest = writers.into_iter().map(|writer| writer.join().expect("all writes succeed")).max();
+            println!("{} writes, the slowest took {slowest:?}", writes.load(Relaxed));
+        });
+    }
 }

@@ -90,7 +90,7 @@ fn a_client_gets_its_element_although_the_slot_has_moved_while_it_waited() {
     assert_eq!(reply, Reply::Array(vec![Reply::bulk("queue"), Reply::bulk("a")]));
 }
 
-mod faults {
+mod alone {
     use super::*;
 
     #[test]

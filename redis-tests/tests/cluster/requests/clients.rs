@@ -276,7 +276,7 @@ fn a_single_node_serves_cluster_clients() {
     assert_eq!(redis_cli(direct, &["-c"], "SET a 1\nSET b 2\nGET a\n"), "OK\nOK\n1\n");
 }
 
-mod faults {
+mod alone {
     use super::*;
 
     /// Replies and pipelines that exceed the largest message between nodes. They are served, and other

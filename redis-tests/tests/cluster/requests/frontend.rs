@@ -326,31 +326,6 @@ mod faults {
     }
 
     #[test]
-    fn a_frontend_follows_a_join_and_survives_the_loss_of_its_seed() {
-        let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
-        let options = load_options();
-        fill(&cluster.frontends[frontend], &options);
-        let load = Load::start(&options, &[cluster.frontends[frontend].address()]);
-        load.await_right(sizes::answers(), TIMEOUT);
-        let joined = cluster.add();
-        cluster.await_settled();
-        let host = cluster.nodes[joined].host().to_string();
-        let knows = |node: &NodeProcess| node.view().is_some_and(|view| view.shares().contains_key(&host));
-        assert!(eventually(TIMEOUT, || knows(&cluster.frontends[frontend])), "the frontend does not list {host}");
-        load.await_right(sizes::answers(), TIMEOUT);
-        // The frontend's only seed is drained and stopped for good.
-        cluster.command(1, &["drain", &format!("{}:{}", cluster.nodes[0].host(), PORTS.peer)]).expect("it is drained");
-        cluster.nodes[0].terminate();
-        assert!(cluster.nodes[0].await_end().success());
-        load.await_right(sizes::answers(), TIMEOUT);
-        let report = load.end();
-        println!("a node joins, the only seed is drained and stopped: {report}");
-        assert!(report.wrong().is_empty(), "{:?}", report.wrong());
-        assert_eq!(report.failed(), 0, "requests failed: {:?}", report.kinds());
-        assert!(cluster.frontends[frontend].is_ready());
-    }
-
-    #[test]
     #[ignore = "long: run it by make test-long"]
     fn without_nodes_a_frontend_returns_clusterdown_and_recovers() {
         let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
@@ -402,26 +377,6 @@ mod faults {
         assert_eq!(client.command("GET lost"), Reply::NilBulk);
         assert_eq!(client.command("SET again x"), Reply::ok());
     }
-
-    #[test]
-    fn a_frontend_shuts_down_cleanly_under_load() {
-        let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
-        let second = cluster.add_frontend(&[1]);
-        let options = load_options();
-        fill(&cluster.frontends[frontend], &options);
-        let addresses = [frontend, second].map(|client| cluster.frontends[client].address());
-        let load = Load::start(&options, &addresses);
-        load.await_right(sizes::answers(), TIMEOUT);
-        cluster.frontends[frontend].terminate();
-        assert!(cluster.frontends[frontend].await_end().success());
-        load.await_right(sizes::answers(), TIMEOUT);
-        let report = load.end();
-        println!("one of two frontends shuts down: {report}");
-        assert!(report.wrong().is_empty(), "{:?}", report.wrong());
-        // Each client of the stopped frontend may lose one request, which was sent while the connection
-        // was being closed.
-        assert!(report.failed() <= options.clients, "{report}");
-    }
 }
 
 // ---- helpers ------------------------------------------------------------------------------------
@@ -469,5 +424,54 @@ fn scanned(client: &mut Connection) -> BTreeSet<String> {
         if cursor == "0" {
             return keys;
         }
+    }
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn a_frontend_follows_a_join_and_survives_the_loss_of_its_seed() {
+        let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
+        let options = load_options();
+        fill(&cluster.frontends[frontend], &options);
+        let load = Load::start(&options, &[cluster.frontends[frontend].address()]);
+        load.await_right(sizes::answers(), TIMEOUT);
+        let joined = cluster.add();
+        cluster.await_settled();
+        let host = cluster.nodes[joined].host().to_string();
+        let knows = |node: &NodeProcess| node.view().is_some_and(|view| view.shares().contains_key(&host));
+        assert!(eventually(TIMEOUT, || knows(&cluster.frontends[frontend])), "the frontend does not list {host}");
+        load.await_right(sizes::answers(), TIMEOUT);
+        // The frontend's only seed is drained and stopped for good.
+        cluster.command(1, &["drain", &format!("{}:{}", cluster.nodes[0].host(), PORTS.peer)]).expect("it is drained");
+        cluster.nodes[0].terminate();
+        assert!(cluster.nodes[0].await_end().success());
+        load.await_right(sizes::answers(), TIMEOUT);
+        let report = load.end();
+        println!("a node joins, the only seed is drained and stopped: {report}");
+        assert!(report.wrong().is_empty(), "{:?}", report.wrong());
+        assert_eq!(report.failed(), 0, "requests failed: {:?}", report.kinds());
+        assert!(cluster.frontends[frontend].is_ready());
+    }
+
+    #[test]
+    fn a_frontend_shuts_down_cleanly_under_load() {
+        let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
+        let second = cluster.add_frontend(&[1]);
+        let options = load_options();
+        fill(&cluster.frontends[frontend], &options);
+        let addresses = [frontend, second].map(|client| cluster.frontends[client].address());
+        let load = Load::start(&options, &addresses);
+        load.await_right(sizes::answers(), TIMEOUT);
+        cluster.frontends[frontend].terminate();
+        assert!(cluster.frontends[frontend].await_end().success());
+        load.await_right(sizes::answers(), TIMEOUT);
+        let report = load.end();
+        println!("one of two frontends shuts down: {report}");
+        assert!(report.wrong().is_empty(), "{:?}", report.wrong());
+        // Each client of the stopped frontend may lose one request, which was sent while the connection
+        // was being closed.
+        assert!(report.failed() <= options.clients, "{report}");
     }
 }

@@ -49,7 +49,7 @@ fn a_pipeline_sees_its_own_writes_of_a_hot_key() {
     assert_eq!(answers(&mut client, &[encode(&["FLUSHALL"]), get]), ["+OK\r\n", "$-1\r\n"]);
 }
 
-mod faults {
+mod alone {
     use super::*;
 
     /// Replicas answer reads of hot keys while clients write these keys, and while the owner shuts

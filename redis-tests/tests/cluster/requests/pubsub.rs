@@ -119,30 +119,6 @@ mod faults {
     use super::*;
 
     #[test]
-    fn frontend_that_hangs_catches_up_or_disconnects_its_subscribers() {
-        let cluster = with_frontend(ClusterOptions::default());
-        let (frontend, mut publisher) = (&cluster.frontends[0], cluster.nodes[0].connect());
-        let mut subscriber = frontend.connect().subscribed("SUBSCRIBE news");
-        let mut publish_during_pause = |message: &str| {
-            frontend.pause();
-            for _ in 0..70 {
-                assert!(publisher.call(&["PUBLISH", "news", message]).expect("a reply").starts_with(b":"));
-            }
-            frontend.resume();
-        };
-        publish_during_pause("small");
-        assert!((0..70).all(|_| subscriber.next_message() == "news small"));
-
-        publish_during_pause(&"x".repeat(1 << 20));
-        frontend.await_words(&["subscribers are disconnected"]);
-        let end = std::iter::repeat_with(|| subscriber.read_raw()).find_map(Result::err);
-        assert!(matches!(end, Some(ReplyError::Closed)), "{end:?}");
-        let mut subscriber = frontend.connect().subscribed("SUBSCRIBE news");
-        publisher.command("PUBLISH news again");
-        assert_eq!(subscriber.next_message(), "news again");
-    }
-
-    #[test]
     fn node_that_was_declared_down_repeats_no_message() {
         let cluster = Cluster::start(ClusterOptions::default());
         let mut subscriber = cluster.nodes[0].connect().subscribed("SUBSCRIBE news");
@@ -189,38 +165,6 @@ mod faults {
             }
         }
     }
-
-    #[test]
-    fn every_message_arrives_once_and_in_order_while_nodes_join_drain_and_restart() {
-        let mut cluster = with_frontend(ClusterOptions::default());
-        let (publishers, staying) = (sizes::clients(), [cluster.nodes[0].address(), cluster.frontends[0].address()]);
-        let joining = cluster.prepare_node();
-        let addresses: Vec<_> = cluster.nodes.iter().chain(&cluster.frontends).map(NodeProcess::address).collect();
-        let stop = AtomicBool::new(false);
-        let messages: usize = thread::scope(|scope| {
-            let start = |number: usize| {
-                let subscribe = |turn: usize| {
-                    Connection::open(staying[turn % 2])
-                        .expect("a connection")
-                        .subscribed(&format!("SUBSCRIBE {number}"))
-                };
-                let (subscribers, address, stop) =
-                    ((0..10).map(subscribe).collect(), addresses[number % addresses.len()], &stop);
-                scope.spawn(move || publish_and_check(address, number, subscribers, stop))
-            };
-            let stopping = StopOnDrop::new(&stop);
-            let (threads, began) = ((0..publishers).map(start).collect::<Vec<_>>(), Instant::now());
-            while began.elapsed() < sizes::check_time(1) {
-                join_drain_and_restart(&mut cluster, joining);
-            }
-            drop(stopping);
-            threads.into_iter().map(|thread| thread.join().expect("no message is lost")).sum()
-        });
-        println!(
-            "{publishers} publishers, {} subscribers: {messages} messages, each once and in order",
-            10 * publishers
-        );
-    }
 }
 
 fn join_drain_and_restart(cluster: &mut Cluster, joining: usize) {
@@ -264,4 +208,64 @@ fn publish_and_check(
     }
     assert!(next > 0, "{address} has accepted no message");
     next
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn frontend_that_hangs_catches_up_or_disconnects_its_subscribers() {
+        let cluster = with_frontend(ClusterOptions::default());
+        let (frontend, mut publisher) = (&cluster.frontends[0], cluster.nodes[0].connect());
+        let mut subscriber = frontend.connect().subscribed("SUBSCRIBE news");
+        let mut publish_during_pause = |message: &str| {
+            frontend.pause();
+            for _ in 0..70 {
+                assert!(publisher.call(&["PUBLISH", "news", message]).expect("a reply").starts_with(b":"));
+            }
+            frontend.resume();
+        };
+        publish_during_pause("small");
+        assert!((0..70).all(|_| subscriber.next_message() == "news small"));
+
+        publish_during_pause(&"x".repeat(1 << 20));
+        frontend.await_words(&["subscribers are disconnected"]);
+        let end = std::iter::repeat_with(|| subscriber.read_raw()).find_map(Result::err);
+        assert!(matches!(end, Some(ReplyError::Closed)), "{end:?}");
+        let mut subscriber = frontend.connect().subscribed("SUBSCRIBE news");
+        publisher.command("PUBLISH news again");
+        assert_eq!(subscriber.next_message(), "news again");
+    }
+
+    #[test]
+    fn every_message_arrives_once_and_in_order_while_nodes_join_drain_and_restart() {
+        let mut cluster = with_frontend(ClusterOptions::default());
+        let (publishers, staying) = (sizes::clients(), [cluster.nodes[0].address(), cluster.frontends[0].address()]);
+        let joining = cluster.prepare_node();
+        let addresses: Vec<_> = cluster.nodes.iter().chain(&cluster.frontends).map(NodeProcess::address).collect();
+        let stop = AtomicBool::new(false);
+        let messages: usize = thread::scope(|scope| {
+            let start = |number: usize| {
+                let subscribe = |turn: usize| {
+                    Connection::open(staying[turn % 2])
+                        .expect("a connection")
+                        .subscribed(&format!("SUBSCRIBE {number}"))
+                };
+                let (subscribers, address, stop) =
+                    ((0..10).map(subscribe).collect(), addresses[number % addresses.len()], &stop);
+                scope.spawn(move || publish_and_check(address, number, subscribers, stop))
+            };
+            let stopping = StopOnDrop::new(&stop);
+            let (threads, began) = ((0..publishers).map(start).collect::<Vec<_>>(), Instant::now());
+            while began.elapsed() < sizes::check_time(1) {
+                join_drain_and_restart(&mut cluster, joining);
+            }
+            drop(stopping);
+            threads.into_iter().map(|thread| thread.join().expect("no message is lost")).sum()
+        });
+        println!(
+            "{publishers} publishers, {} subscribers: {messages} messages, each once and in order",
+            10 * publishers
+        );
+    }
 }

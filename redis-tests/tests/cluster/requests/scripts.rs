@@ -130,6 +130,14 @@ mod faults {
             assert_eq!(plain.command(&format!("EVALSHA {name} 1 key")), Reply::Integer(number));
         }
     }
+}
+
+fn await_busy(client: &mut Connection) {
+    assert!(eventually(TIMEOUT, || client.command("PING").is_error("BUSY")));
+}
+
+mod alone {
+    use super::*;
 
     /// The script outlasts the leases and the timeouts between nodes.
     #[test]
@@ -199,8 +207,4 @@ mod faults {
         client.await_reply("GET k", &Reply::bulk("before"));
         assert!(client.command("GET new").is_nil());
     }
-}
-
-fn await_busy(client: &mut Connection) {
-    assert!(eventually(TIMEOUT, || client.command("PING").is_error("BUSY")));
 }

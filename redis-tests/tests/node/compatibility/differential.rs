@@ -9,11 +9,6 @@ use std::time::Duration;
 use forebay_redis_tests::differential::{Pair, Plan, compare};
 use forebay_redis_tests::server::Target;
 
-#[test]
-fn forebay_replies_match_redis_server() {
-    compare_with(Target::Forebay);
-}
-
 /// Tests the comparison itself: it must not contain commands to which two redis-servers can reply
 /// differently.
 #[test]
@@ -40,4 +35,13 @@ fn compare_with(target: Target) {
 fn number(variable: &str) -> Option<u64> {
     let text = env::var(variable).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a number, not `{text}`")))
+}
+
+mod ecosystem {
+    use super::*;
+
+    #[test]
+    fn forebay_replies_match_redis_server() {
+        compare_with(Target::Forebay);
+    }
 }

@@ -38,38 +38,6 @@ fn element(random: &mut StdRng) -> String {
     (random.random::<u64>() >> random.random_range(0..64)).to_string()
 }
 
-#[test]
-fn geo_replies_equal_those_of_redis_server_in_every_digit() {
-    let (mut servers, mut random) = (Servers::start(), StdRng::seed_from_u64(1));
-    // The equator, the date line, the limits of the grid, and the latitudes at which it changes.
-    let middles = [(0.0, 0.0), (179.9, 20.0), (-180.0, -85.0), (10.0, 66.0), (-70.0, 80.0), (13.4, -52.5)];
-    for (middle, spread) in middles.into_iter().flat_map(|middle| [0.001, 0.5, 170.0].map(|spread| (middle, spread))) {
-        let protocol = if random.random() { Protocol::Resp2 } else { Protocol::Resp3 };
-        servers.redis.speak(protocol);
-        servers.forebay.speak(protocol);
-        servers.compare("FLUSHALL");
-        let places: Vec<_> =
-            (0..150).map(|member| format!("{} {member}", place(middle, spread, &mut random))).collect();
-        servers.compare(&format!("GEOADD g {}", places.join(" ")));
-        for member in 0..40 {
-            servers.compare(&format!("GEOPOS g {member}"));
-            servers.compare(&format!("GEOHASH g {member}"));
-            servers.compare(&format!("GEODIST g {member} {} ft", member + 1));
-            let center = match member % 3 {
-                0 => format!("FROMMEMBER {member}"),
-                _ => format!("FROMLONLAT {}", place(middle, spread, &mut random)),
-            };
-            let search = format!("{center} {}", outline(spread, &mut random));
-            // Without `COUNT n ASC`, for which the order of equal distances is unspecified.
-            let options =
-                ["", "ASC", "DESC WITHDIST", "COUNT 5 ANY", "WITHCOORD WITHHASH WITHDIST"].choose(&mut random);
-            servers.compare(&format!("GEOSEARCH g {search} {}", options.expect("an option")));
-            servers.compare(&format!("GEOSEARCHSTORE out g {search}"));
-            servers.compare("ZRANGE out 0 -1 WITHSCORES");
-        }
-    }
-}
-
 fn place((longitude, latitude): (f64, f64), spread: f64, random: &mut StdRng) -> String {
     let longitude = (longitude + random.random_range(-spread..spread) + 540.0) % 360.0 - 180.0;
     let latitude = latitude + random.random_range(-spread..spread) / 2.0;
@@ -104,5 +72,43 @@ impl Servers {
             expected.escape_ascii(),
             found.escape_ascii()
         );
+    }
+}
+
+mod ecosystem {
+    use super::*;
+
+    #[test]
+    fn geo_replies_equal_those_of_redis_server_in_every_digit() {
+        let (mut servers, mut random) = (Servers::start(), StdRng::seed_from_u64(1));
+        // The equator, the date line, the limits of the grid, and the latitudes at which it changes.
+        let middles = [(0.0, 0.0), (179.9, 20.0), (-180.0, -85.0), (10.0, 66.0), (-70.0, 80.0), (13.4, -52.5)];
+        for (middle, spread) in
+            middles.into_iter().flat_map(|middle| [0.001, 0.5, 170.0].map(|spread| (middle, spread)))
+        {
+            let protocol = if random.random() { Protocol::Resp2 } else { Protocol::Resp3 };
+            servers.redis.speak(protocol);
+            servers.forebay.speak(protocol);
+            servers.compare("FLUSHALL");
+            let places: Vec<_> =
+                (0..150).map(|member| format!("{} {member}", place(middle, spread, &mut random))).collect();
+            servers.compare(&format!("GEOADD g {}", places.join(" ")));
+            for member in 0..40 {
+                servers.compare(&format!("GEOPOS g {member}"));
+                servers.compare(&format!("GEOHASH g {member}"));
+                servers.compare(&format!("GEODIST g {member} {} ft", member + 1));
+                let center = match member % 3 {
+                    0 => format!("FROMMEMBER {member}"),
+                    _ => format!("FROMLONLAT {}", place(middle, spread, &mut random)),
+                };
+                let search = format!("{center} {}", outline(spread, &mut random));
+                // Without `COUNT n ASC`, for which the order of equal distances is unspecified.
+                let options =
+                    ["", "ASC", "DESC WITHDIST", "COUNT 5 ANY", "WITHCOORD WITHHASH WITHDIST"].choose(&mut random);
+                servers.compare(&format!("GEOSEARCH g {search} {}", options.expect("an option")));
+                servers.compare(&format!("GEOSEARCHSTORE out g {search}"));
+                servers.compare("ZRANGE out 0 -1 WITHSCORES");
+            }
+        }
     }
 }

@@ -15,22 +15,26 @@ const COMMANDS: &str = "SELECT 3; SELECT 0; SELECT -1; SELECT 16; SELECT x; SELE
     MULTI; MOVE {a}1 1; EXEC
     MULTI; SELECT 0; GET {a}1; EXEC";
 
-#[test]
-fn the_cluster_port_refuses_what_redis_cluster_refuses() {
-    let [bus] = free_ports();
-    let redis = RedisServer::start(&["--cluster-enabled", "yes", "--cluster-port", &bus.to_string()]);
-    let redis = redis.unwrap_or_else(|error| panic!("{error}"));
-    let mut reference = redis.connect();
-    assert_eq!(reference.command("CLUSTER ADDSLOTSRANGE 0 16383"), Reply::ok());
-    let node = Forebay::start(ForebayOptions::default()).unwrap_or_else(|error| panic!("{error}"));
-    let direct = SocketAddr::new(node.address().ip(), node.ports().direct);
-    let mut client = Connection::open(direct).expect("the cluster port accepts");
-    assert!(eventually(TIMEOUT, || reference.command("CLUSTER INFO").words().contains("cluster_state:ok")));
-    for command in COMMANDS.split([';', '\n']).map(str::trim) {
-        assert_eq!(client.command(command).to_string(), reference.command(command).to_string(), "{command}");
+mod ecosystem {
+    use super::*;
+
+    #[test]
+    fn the_cluster_port_refuses_what_redis_cluster_refuses() {
+        let [bus] = free_ports();
+        let redis = RedisServer::start(&["--cluster-enabled", "yes", "--cluster-port", &bus.to_string()]);
+        let redis = redis.unwrap_or_else(|error| panic!("{error}"));
+        let mut reference = redis.connect();
+        assert_eq!(reference.command("CLUSTER ADDSLOTSRANGE 0 16383"), Reply::ok());
+        let node = Forebay::start(ForebayOptions::default()).unwrap_or_else(|error| panic!("{error}"));
+        let direct = SocketAddr::new(node.address().ip(), node.ports().direct);
+        let mut client = Connection::open(direct).expect("the cluster port accepts");
+        assert!(eventually(TIMEOUT, || reference.command("CLUSTER INFO").words().contains("cluster_state:ok")));
+        for command in COMMANDS.split([';', '\n']).map(str::trim) {
+            assert_eq!(client.command(command).to_string(), reference.command(command).to_string(), "{command}");
+        }
+        // The open port has all databases.
+        let mut open = node.connect();
+        let replies = ["MOVE {a}1 3", "SELECT 3", "GET {a}1"].map(|command| open.command(command));
+        assert_eq!(replies, [Reply::Integer(1), Reply::ok(), Reply::bulk("v")]);
     }
-    // The open port has all databases.
-    let mut open = node.connect();
-    let replies = ["MOVE {a}1 3", "SELECT 3", "GET {a}1"].map(|command| open.command(command));
-    assert_eq!(replies, [Reply::Integer(1), Reply::ok(), Reply::bulk("v")]);
 }

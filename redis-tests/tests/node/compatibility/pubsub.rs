@@ -24,24 +24,6 @@ GEORADIUS g 1 1 1 km|GEORADIUS g 1 1 1 km STORE near|GEOSEARCHSTORE near g FROMM
 MULTI|SET a 1|DEL a|EXEC|CONFIG SET notify-keyspace-events KEA|MOVE e 1|COPY f f DB 1";
 
 #[test]
-fn each_command_has_the_keyspace_events_of_redis_server() {
-    let [expected, found] = [Target::Redis, Target::Forebay].map(|target| {
-        let server = target.start();
-        let (mut client, mut subscriber) = (server.connect(), server.connect().subscribed("PSUBSCRIBE *"));
-        assert_eq!(client.command("CONFIG SET notify-keyspace-events KEAnm"), Reply::ok());
-        let events_of = |command| {
-            client.command(command);
-            server.connect().command("PUBLISH the end");
-            let events = std::iter::repeat_with(|| subscriber.next_message()).take_while(|event| event != "the end");
-            (command, events.collect::<Vec<_>>())
-        };
-        COMMANDS.split(['|', '\n']).map(events_of).collect::<Vec<_>>()
-    });
-    let different: Vec<_> = expected.iter().zip(&found).filter(|(expected, found)| expected != found).collect();
-    assert!(different.is_empty(), "redis-server and Forebay: {different:#?}");
-}
-
-#[test]
 fn expired_and_evicted_keys_are_announced() {
     let server = Target::Forebay.start();
     let (mut client, mut subscriber) = (server.connect(), server.connect().subscribed("PSUBSCRIBE *"));
@@ -90,4 +72,27 @@ fn many_channels_and_a_pattern_that_backtracks_leave_nothing_behind() {
 fn subscribe_to_numbers(subscriber: &mut Connection, count: usize) {
     let requests: Vec<_> = (0..count).map(|number| vec!["SUBSCRIBE".to_owned(), number.to_string()]).collect();
     subscriber.pipeline(&requests).expect("all confirmations");
+}
+
+mod ecosystem {
+    use super::*;
+
+    #[test]
+    fn each_command_has_the_keyspace_events_of_redis_server() {
+        let [expected, found] = [Target::Redis, Target::Forebay].map(|target| {
+            let server = target.start();
+            let (mut client, mut subscriber) = (server.connect(), server.connect().subscribed("PSUBSCRIBE *"));
+            assert_eq!(client.command("CONFIG SET notify-keyspace-events KEAnm"), Reply::ok());
+            let events_of = |command| {
+                client.command(command);
+                server.connect().command("PUBLISH the end");
+                let events =
+                    std::iter::repeat_with(|| subscriber.next_message()).take_while(|event| event != "the end");
+                (command, events.collect::<Vec<_>>())
+            };
+            COMMANDS.split(['|', '\n']).map(events_of).collect::<Vec<_>>()
+        });
+        let different: Vec<_> = expected.iter().zip(&found).filter(|(expected, found)| expected != found).collect();
+        assert!(different.is_empty(), "redis-server and Forebay: {different:#?}");
+    }
 }

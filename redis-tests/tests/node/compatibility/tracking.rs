@@ -36,35 +36,6 @@ fn groups() -> String {
 // ---- redirection --------------------------------------------------------------------------------
 
 #[test]
-fn redirected_invalidations_match_redis_server() {
-    for target in [Target::Redis, Target::Forebay] {
-        let server = target.start();
-        let (mut reader, mut writer) = (server.connect(), server.connect());
-        let mut listener = server.connect();
-        let id = id(&mut listener);
-        let subscribe = format!("SUBSCRIBE {CHANNEL}");
-        let subscribed = array(&[Reply::bulk("subscribe"), Reply::bulk(CHANNEL), Reply::Integer(1)]);
-        assert_eq!(listener.command(&subscribe), subscribed);
-        assert_eq!(reader.command(&format!("CLIENT TRACKING ON REDIRECT {id}")), Reply::ok());
-        assert_eq!(reader.command("CLIENT GETREDIR"), Reply::Integer(id));
-        assert_eq!(reader.command("GET k"), Reply::NilBulk);
-        assert_eq!(writer.command("SET k 1"), Reply::ok());
-        assert_eq!(received(&mut listener), message(&array(&[Reply::bulk("k")])), "{target:?}");
-        assert_eq!(writer.command("FLUSHALL"), Reply::ok());
-        assert_eq!(received(&mut listener), message(&Reply::NilBulk), "{target:?}");
-        assert_eq!(reader.command("PING"), Reply::Simple(b"PONG".to_vec()), "the reader gets no invalidation itself");
-        // A RESP3 connection needs no subscription.
-        let mut modern = server.connect();
-        modern.speak(Protocol::Resp3);
-        let modern_id = self::id(&mut modern);
-        assert_eq!(reader.command(&format!("CLIENT TRACKING ON REDIRECT {modern_id}")), Reply::ok());
-        assert_eq!(reader.command("GET k"), Reply::NilBulk);
-        assert_eq!(writer.command("SET k 1"), Reply::ok());
-        assert_eq!(received(&mut modern), invalidate(&["k"]), "{target:?}");
-    }
-}
-
-#[test]
 fn a_broken_redirect_is_reported_to_the_client() {
     for target in [Target::Redis, Target::Forebay] {
         let server = target.start();
@@ -346,5 +317,42 @@ fn await_fresh(cache: &mut NearCache, client: &mut Connection, keys: &[String]) 
             cached.as_ref().is_none_or(|cached| *cached == now)
         };
         assert!(eventually(TIMEOUT, is_fresh), "{key} is {now}, but {cached:?} in the cache");
+    }
+}
+
+mod ecosystem {
+    use super::*;
+
+    #[test]
+    fn redirected_invalidations_match_redis_server() {
+        for target in [Target::Redis, Target::Forebay] {
+            let server = target.start();
+            let (mut reader, mut writer) = (server.connect(), server.connect());
+            let mut listener = server.connect();
+            let id = id(&mut listener);
+            let subscribe = format!("SUBSCRIBE {CHANNEL}");
+            let subscribed = array(&[Reply::bulk("subscribe"), Reply::bulk(CHANNEL), Reply::Integer(1)]);
+            assert_eq!(listener.command(&subscribe), subscribed);
+            assert_eq!(reader.command(&format!("CLIENT TRACKING ON REDIRECT {id}")), Reply::ok());
+            assert_eq!(reader.command("CLIENT GETREDIR"), Reply::Integer(id));
+            assert_eq!(reader.command("GET k"), Reply::NilBulk);
+            assert_eq!(writer.command("SET k 1"), Reply::ok());
+            assert_eq!(received(&mut listener), message(&array(&[Reply::bulk("k")])), "{target:?}");
+            assert_eq!(writer.command("FLUSHALL"), Reply::ok());
+            assert_eq!(received(&mut listener), message(&Reply::NilBulk), "{target:?}");
+            assert_eq!(
+                reader.command("PING"),
+                Reply::Simple(b"PONG".to_vec()),
+                "the reader gets no invalidation itself"
+            );
+            // A RESP3 connection needs no subscription.
+            let mut modern = server.connect();
+            modern.speak(Protocol::Resp3);
+            let modern_id = self::id(&mut modern);
+            assert_eq!(reader.command(&format!("CLIENT TRACKING ON REDIRECT {modern_id}")), Reply::ok());
+            assert_eq!(reader.command("GET k"), Reply::NilBulk);
+            assert_eq!(writer.command("SET k 1"), Reply::ok());
+            assert_eq!(received(&mut modern), invalidate(&["k"]), "{target:?}");
+        }
     }
 }

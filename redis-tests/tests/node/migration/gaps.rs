@@ -13,59 +13,6 @@ use super::live::{EVENTS, RESTRICTED, TIMEOUT, cut_over, following};
 use super::{fails, forebay, redis, succeeds, text, url};
 
 #[test]
-fn only_a_client_that_changes_keys_fails_the_cut_over() {
-    for (command, exit_code, part) in [
-        ("INCR counter", 1, "is still being written"),
-        ("XCLAIM stream workers ann 0 1", 1, "is still being written"),
-        ("LPOP empty|GET counter", 0, "keys copied"),
-    ] {
-        let (source, node, should_stop) = (redis(&EVENTS), forebay(), AtomicBool::new(false));
-        let mut old = source.connect();
-        run_all(
-            &mut old,
-            "XADD stream 1 a b|XGROUP CREATE stream workers 0|XREADGROUP GROUP workers ann STREAMS stream >",
-        );
-        old.run_all((1..=100).map(|at| format!("SET session:{at} 1 PX {}", at * 200)));
-        thread::scope(|scope| {
-            let _stop = StopOnDrop::new(&should_stop);
-            scope.spawn(|| {
-                while !should_stop.load(Relaxed) {
-                    run_all(&mut old, command);
-                    thread::sleep(Duration::from_millis(200));
-                }
-            });
-            cut_over(following(&source, node.address()), exit_code, part);
-        });
-    }
-}
-
-#[test]
-fn changes_while_events_are_off_fail_the_import() {
-    let debugging = [&EVENTS[..], &["--enable-debug-command", "yes"]].concat();
-    let without_hashes = [&RESTRICTED[..], &["--notify-keyspace-events", "Eg$"]].concat();
-    let only_strings = [&RESTRICTED[..], &["--notify-keyspace-events", "E$"]].concat();
-    for (args, commands, part) in [
-        (&EVENTS[..], "CONFIG SET notify-keyspace-events Eg", "does not publish all keyspace events"),
-        (
-            &EVENTS,
-            "CONFIG SET notify-keyspace-events E|SET a 2|CONFIG SET notify-keyspace-events EA",
-            "different values: 1",
-        ),
-        (&EVENTS, "FLUSHALL|CONFIG RESETSTAT", "only in Forebay: 1"),
-        (&EVENTS, "BITFIELD a OVERFLOW FAIL INCRBY u8 9 -1", "different values: 1"),
-        (&debugging, "DEBUG POPULATE 3", "missing in Forebay: 3"),
-        (&only_strings, "SET b 1|GETDEL a", "only in Forebay: 1"),
-        (&without_hashes, "SET a 2|HSET hash a 1", "missing in Forebay: 1"),
-    ] {
-        let (source, node) = (redis(args), forebay());
-        run_all(&mut source.connect(), "SET a 1");
-        let import = following(&source, node.address());
-        run_all(&mut source.connect(), &format!("MULTI|{commands}|EXEC"));
-        cut_over(import, 1, part);
-    }
-}
-
-#[test]
 fn a_snapshot_hides_no_write_without_an_event() {
     let (source, node) = (redis(&RESTRICTED), forebay());
     let import = following(&source, node.address());
@@ -132,4 +79,61 @@ fn the_first_part_of_an_append_only_file_is_refused() {
     assert_eq!(node.connect().command("DBSIZE"), Reply::Integer(0));
     fs::write(&joined, [read(&saved), b"0a".repeat(20)].concat()).expect("a file");
     succeeds(&["import", text(&joined), "--to", &to], &["keys copied: 1"]);
+}
+
+mod waiting {
+    use super::*;
+
+    #[test]
+    fn only_a_client_that_changes_keys_fails_the_cut_over() {
+        for (command, exit_code, part) in [
+            ("INCR counter", 1, "is still being written"),
+            ("XCLAIM stream workers ann 0 1", 1, "is still being written"),
+            ("LPOP empty|GET counter", 0, "keys copied"),
+        ] {
+            let (source, node, should_stop) = (redis(&EVENTS), forebay(), AtomicBool::new(false));
+            let mut old = source.connect();
+            run_all(
+                &mut old,
+                "XADD stream 1 a b|XGROUP CREATE stream workers 0|XREADGROUP GROUP workers ann STREAMS stream >",
+            );
+            old.run_all((1..=100).map(|at| format!("SET session:{at} 1 PX {}", at * 200)));
+            thread::scope(|scope| {
+                let _stop = StopOnDrop::new(&should_stop);
+                scope.spawn(|| {
+                    while !should_stop.load(Relaxed) {
+                        run_all(&mut old, command);
+                        thread::sleep(Duration::from_millis(200));
+                    }
+                });
+                cut_over(following(&source, node.address()), exit_code, part);
+            });
+        }
+    }
+
+    #[test]
+    fn changes_while_events_are_off_fail_the_import() {
+        let debugging = [&EVENTS[..], &["--enable-debug-command", "yes"]].concat();
+        let without_hashes = [&RESTRICTED[..], &["--notify-keyspace-events", "Eg$"]].concat();
+        let only_strings = [&RESTRICTED[..], &["--notify-keyspace-events", "E$"]].concat();
+        for (args, commands, part) in [
+            (&EVENTS[..], "CONFIG SET notify-keyspace-events Eg", "does not publish all keyspace events"),
+            (
+                &EVENTS,
+                "CONFIG SET notify-keyspace-events E|SET a 2|CONFIG SET notify-keyspace-events EA",
+                "different values: 1",
+            ),
+            (&EVENTS, "FLUSHALL|CONFIG RESETSTAT", "only in Forebay: 1"),
+            (&EVENTS, "BITFIELD a OVERFLOW FAIL INCRBY u8 9 -1", "different values: 1"),
+            (&debugging, "DEBUG POPULATE 3", "missing in Forebay: 3"),
+            (&only_strings, "SET b 1|GETDEL a", "only in Forebay: 1"),
+            (&without_hashes, "SET a 2|HSET hash a 1", "missing in Forebay: 1"),
+        ] {
+            let (source, node) = (redis(args), forebay());
+            run_all(&mut source.connect(), "SET a 1");
+            let import = following(&source, node.address());
+            run_all(&mut source.connect(), &format!("MULTI|{commands}|EXEC"));
+            cut_over(import, 1, part);
+        }
+    }
 }

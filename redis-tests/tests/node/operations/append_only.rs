@@ -257,31 +257,6 @@ fn a_full_disk_refuses_writes_until_it_has_room_and_loses_none() {
     assert_eq!(start(data.path(), ALWAYS).connect().command("MGET before counter after"), expected);
 }
 
-#[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
-fn a_disk_that_hangs_holds_up_writes_but_no_reads() {
-    for fsync in ["always", "everysec"] {
-        let (data, disk) = (TempDir::new().unwrap(), FaultyDisk::build());
-        let node = start_on(&disk, data.path(), &format!("--appendonly yes --appendfsync {fsync} --on-unsure error"));
-        let (mut writer, mut reader) = (node.connect(), node.connect());
-        run(&mut writer, "SET key old; WAITAOF 1 0 0");
-        disk.slow_down(&data.path().join("appendonly.log"), 10 * TIMEOUT);
-        writer.send(&encode(&["SET", "key", "new"])).unwrap();
-        reader.await_reply("GET key", &Reply::bulk("new"));
-        let reply = Reply::parse(&writer.read_raw().unwrap());
-        if fsync == "everysec" {
-            assert_eq!(reply, Reply::ok());
-            await_persistence(&node, "aof_delayed_fsync", 1);
-            assert!(eventually(TIMEOUT, || node.output().contains("the disk is too slow")));
-        } else {
-            assert!(reply.is_error("UNSURE"), "{reply}");
-        }
-        assert!(writer.command("SET key refused").is_error("MISCONF"), "{fsync}");
-        assert_eq!(reader.command("GET key"), Reply::bulk("new"));
-        assert_eq!(reader.command("WAITAOF 1 0 10"), counts(0, 0));
-    }
-}
-
 /// Commands that remove a job, or would lose one. None of them adds data.
 const TAKING: [&str; 10] = [
     "BRPOP jobs 1",
@@ -396,4 +371,34 @@ fn loaded_values_are_not_logged_and_changes_of_them_are_whole() {
     drop(node);
     let node = start(data.path(), &args);
     assert_eq!(node.connect().command("STRLEN plain:1"), Reply::Integer(3001));
+}
+
+mod waiting {
+    use super::*;
+
+    #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
+    fn a_disk_that_hangs_holds_up_writes_but_no_reads() {
+        for fsync in ["always", "everysec"] {
+            let (data, disk) = (TempDir::new().unwrap(), FaultyDisk::build());
+            let node =
+                start_on(&disk, data.path(), &format!("--appendonly yes --appendfsync {fsync} --on-unsure error"));
+            let (mut writer, mut reader) = (node.connect(), node.connect());
+            run(&mut writer, "SET key old; WAITAOF 1 0 0");
+            disk.slow_down(&data.path().join("appendonly.log"), 10 * TIMEOUT);
+            writer.send(&encode(&["SET", "key", "new"])).unwrap();
+            reader.await_reply("GET key", &Reply::bulk("new"));
+            let reply = Reply::parse(&writer.read_raw().unwrap());
+            if fsync == "everysec" {
+                assert_eq!(reply, Reply::ok());
+                await_persistence(&node, "aof_delayed_fsync", 1);
+                assert!(eventually(TIMEOUT, || node.output().contains("the disk is too slow")));
+            } else {
+                assert!(reply.is_error("UNSURE"), "{reply}");
+            }
+            assert!(writer.command("SET key refused").is_error("MISCONF"), "{fsync}");
+            assert_eq!(reader.command("GET key"), Reply::bulk("new"));
+            assert_eq!(reader.command("WAITAOF 1 0 10"), counts(0, 0));
+        }
+    }
 }

@@ -47,17 +47,6 @@ fn a_shared_directory_and_the_files_of_other_programs_keep_their_modes() {
     assert!(node.output().contains("is shared with other files or users"));
 }
 
-#[test]
-fn a_node_starts_and_warns_on_a_volume_of_another_user() {
-    assert!(is_root(), "only root can give a directory to another user");
-    let data = TempDir::new().expect("a directory");
-    set_mode(data.path(), 0o777);
-    chown(data.path(), Some(12345), None).expect("root may do this");
-    let node = start(data.path(), 0o022);
-    assert!(node.output().contains("other users keep their access"));
-    assert_eq!([mode(data.path()), mode(&data.path().join("raft.redb"))], [0o777, 0o600]);
-}
-
 fn start(data: &Path, umask: u32) -> DiskNode {
     let mut node = DiskNode::start(data, &DiskNodeOptions { umask, ..DiskNodeOptions::default() });
     assert!(!node.has_ended(), "the node does not start");
@@ -79,4 +68,19 @@ fn mode(path: &Path) -> u32 {
 
 fn set_mode(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).expect("it is ours");
+}
+
+mod ecosystem {
+    use super::*;
+
+    #[test]
+    fn a_node_starts_and_warns_on_a_volume_of_another_user() {
+        assert!(is_root(), "only root can give a directory to another user");
+        let data = TempDir::new().expect("a directory");
+        set_mode(data.path(), 0o777);
+        chown(data.path(), Some(12345), None).expect("root may do this");
+        let node = start(data.path(), 0o022);
+        assert!(node.output().contains("other users keep their access"));
+        assert_eq!([mode(data.path()), mode(&data.path().join("raft.redb"))], [0o777, 0o600]);
+    }
 }

@@ -48,24 +48,6 @@ fn the_first_read_after_a_long_pause_is_not_old() {
 }
 
 #[test]
-fn an_idle_database_gets_no_write_and_its_entries_stay() {
-    let schema = format!("{USERS} CREATE TABLE notes AS TABLE users");
-    let database = Database::start_with(&schema, &[("autovacuum", "off")]);
-    let mut guest = Guest::of(database, &(names("users", "wal") + &names("notes", "notify")), &[]);
-    let mut state = || {
-        (
-            guest.client.command("MGET users:1 notes:1"),
-            guest.figure("loads"),
-            guest.database.sql("SELECT pg_current_snapshot()"),
-        )
-    };
-    let before = state();
-    // Longer than the default limit on staleness.
-    thread::sleep(Duration::from_secs(12));
-    assert_eq!(state(), before);
-}
-
-#[test]
 fn an_unlogged_partition_is_not_followed_by_the_log() {
     let schema = "CREATE TABLE parted (id int PRIMARY KEY, name text) PARTITION BY LIST (id)";
     let mut guest = Guest::start(&format!("{USERS} {schema}"), &(names("users", "wal") + &names("parted", "wal")), &[]);
@@ -144,5 +126,27 @@ fn a_barrier_notices_that_a_name_means_another_table() {
         guest.assert_change("users:1", "ALTER SCHEMA live RENAME TO old; ALTER SCHEMA next RENAME TO live", "Eva");
         guest.await_followed();
         guest.assert_change("users:1", "ALTER SCHEMA old RENAME TO early", "Ann");
+    }
+}
+
+mod waiting {
+    use super::*;
+
+    #[test]
+    fn an_idle_database_gets_no_write_and_its_entries_stay() {
+        let schema = format!("{USERS} CREATE TABLE notes AS TABLE users");
+        let database = Database::start_with(&schema, &[("autovacuum", "off")]);
+        let mut guest = Guest::of(database, &(names("users", "wal") + &names("notes", "notify")), &[]);
+        let mut state = || {
+            (
+                guest.client.command("MGET users:1 notes:1"),
+                guest.figure("loads"),
+                guest.database.sql("SELECT pg_current_snapshot()"),
+            )
+        };
+        let before = state();
+        // Longer than the default limit on staleness.
+        thread::sleep(Duration::from_secs(12));
+        assert_eq!(state(), before);
     }
 }

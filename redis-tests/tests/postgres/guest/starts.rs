@@ -23,22 +23,6 @@ fn the_slot_waits_for_a_long_transaction_and_names_its_session() {
 }
 
 #[test]
-fn a_table_under_vacuum_delays_no_other_and_joins_later() {
-    for feed in ["wal", "notify"] {
-        let database = Database::start(&format!("{USERS} CREATE TABLE busy (LIKE users INCLUDING ALL)"));
-        let vacuum = begin(&database, "LOCK busy IN SHARE UPDATE EXCLUSIVE MODE");
-        let mut guest = Guest::starting(database, &(names("busy", feed) + &names("users", feed)), &[]);
-        assert!(
-            eventually(TIMEOUT, || guest.client.command("FOREBAY.SYNC").to_string().contains("tables of group")),
-            "{feed}"
-        );
-        drop(vacuum);
-        guest.await_followed();
-        guest.assert_change("busy:1", "INSERT INTO busy TABLE users", "Ann");
-    }
-}
-
-#[test]
 fn autovacuum_gives_way_to_the_feed() {
     let schema = "CREATE TABLE busy (id int PRIMARY KEY, name text) WITH (autovacuum_vacuum_cost_delay = 100,
         autovacuum_vacuum_cost_limit = 1, fillfactor = 10); INSERT INTO busy SELECT generate_series(2, 50000)";
@@ -171,4 +155,24 @@ fn a_temporary_slot_advances_although_the_feed_may_not_confirm() {
     guest.database.await_sql(&is_advanced, "t");
     guest.assert_change("users:1", "UPDATE users SET name = 'Eva'", "Eva");
     assert_eq!((guest.figure("feed_wal_gaps"), guest.figure("feed_wal_interruptions")), (gaps, 0));
+}
+
+mod waiting {
+    use super::*;
+
+    #[test]
+    fn a_table_under_vacuum_delays_no_other_and_joins_later() {
+        for feed in ["wal", "notify"] {
+            let database = Database::start(&format!("{USERS} CREATE TABLE busy (LIKE users INCLUDING ALL)"));
+            let vacuum = begin(&database, "LOCK busy IN SHARE UPDATE EXCLUSIVE MODE");
+            let mut guest = Guest::starting(database, &(names("busy", feed) + &names("users", feed)), &[]);
+            assert!(
+                eventually(TIMEOUT, || guest.client.command("FOREBAY.SYNC").to_string().contains("tables of group")),
+                "{feed}"
+            );
+            drop(vacuum);
+            guest.await_followed();
+            guest.assert_change("busy:1", "INSERT INTO busy TABLE users", "Ann");
+        }
+    }
 }

@@ -123,31 +123,6 @@ fn writes_succeed_and_take_effect_whatever_happens_to_the_change_table() {
 }
 
 #[test]
-fn rows_that_were_read_are_deleted_beside_an_open_transaction() {
-    let mut guest = Guest::start(USERS, &names("users", "notify"), &[]);
-    let mut open = begin(&guest.database, "UPDATE users SET name = 'Ben' WHERE id = 2");
-    guest.assert_change("users:1", "UPDATE users SET name = 'Eva' WHERE id = 1", "Eva");
-    guest.database.await_sql(&format!("SELECT count(*) FROM {CHANGES}"), "0");
-    guest.get("users:2");
-    open.run("COMMIT");
-    guest.client.await_reply("GET users:2", &Reply::bulk("Ben"));
-}
-
-#[test]
-fn a_paused_reader_notices_that_another_one_has_deleted_its_rows() {
-    let (groups, args) = (names("users", "notify"), ["--feed-down-ttl", "1h", "--audit-interval", "off"]);
-    let mut guest = Guest::start(USERS, &groups, &args);
-    guest.assert_change("users:1", "UPDATE users SET name = 'Eva'", "Eva");
-    guest.node.process().pause();
-    guest.database.sql("UPDATE users SET name = 'Ida'");
-    let prune = format!("DELETE FROM {CHANGES} WHERE written < now() - interval '30s'");
-    guest.database.await_sql(&format!("WITH pruned AS ({prune}) SELECT count(*) FROM {CHANGES}"), "0");
-    guest.node.process().resume();
-    guest.await_followed();
-    assert_eq!(guest.get("users:1"), Reply::bulk("Ida"));
-}
-
-#[test]
 fn a_schema_can_be_dropped_and_a_clean_stop_leaves_nothing() {
     let schema = format!("{USERS} CREATE SCHEMA a; CREATE TABLE a.t (LIKE users)");
     let mut guest = Guest::start(&schema, &(names("users", "notify") + &names("a.t", "notify")), &[]);
@@ -169,5 +144,34 @@ fn a_read_only_subscriber_goes_on_replicating_and_its_entries_are_invalidated() 
         blue.sql(&format!("UPDATE users SET name = '{name}' WHERE id = 1"));
         green.database.await_sql("SELECT name FROM users WHERE id = 1", name);
         green.client.await_reply("GET users:1", &Reply::bulk(name));
+    }
+}
+
+mod waiting {
+    use super::*;
+
+    #[test]
+    fn rows_that_were_read_are_deleted_beside_an_open_transaction() {
+        let mut guest = Guest::start(USERS, &names("users", "notify"), &[]);
+        let mut open = begin(&guest.database, "UPDATE users SET name = 'Ben' WHERE id = 2");
+        guest.assert_change("users:1", "UPDATE users SET name = 'Eva' WHERE id = 1", "Eva");
+        guest.database.await_sql(&format!("SELECT count(*) FROM {CHANGES}"), "0");
+        guest.get("users:2");
+        open.run("COMMIT");
+        guest.client.await_reply("GET users:2", &Reply::bulk("Ben"));
+    }
+
+    #[test]
+    fn a_paused_reader_notices_that_another_one_has_deleted_its_rows() {
+        let (groups, args) = (names("users", "notify"), ["--feed-down-ttl", "1h", "--audit-interval", "off"]);
+        let mut guest = Guest::start(USERS, &groups, &args);
+        guest.assert_change("users:1", "UPDATE users SET name = 'Eva'", "Eva");
+        guest.node.process().pause();
+        guest.database.sql("UPDATE users SET name = 'Ida'");
+        let prune = format!("DELETE FROM {CHANGES} WHERE written < now() - interval '30s'");
+        guest.database.await_sql(&format!("WITH pruned AS ({prune}) SELECT count(*) FROM {CHANGES}"), "0");
+        guest.node.process().resume();
+        guest.await_followed();
+        assert_eq!(guest.get("users:1"), Reply::bulk("Ida"));
     }
 }

@@ -121,27 +121,6 @@ fn the_time_of_a_pause_raises_no_alarm_after_it() {
 }
 
 #[test]
-fn a_pause_waits_for_a_table_that_is_in_use() {
-    // The first table has triggers, and the second one `REPLICA IDENTITY FULL`.
-    for (table, reason) in [("users", "public.users is in use by pid"), ("posts", "public.posts cannot be undone yet")]
-    {
-        let mut guest = Guest::start(&format!("{USERS} {MORE_TABLES}"), &groups(), &[]);
-        guest.database.await_sql("SELECT relreplident FROM pg_class WHERE relname = 'posts'", "f");
-        let reader = begin(&guest.database, &format!("SELECT FROM {table}"));
-        let node = loopback(guest.node.ports().peer).to_string();
-        let pausing = forebay_command().args(["feed", "pause", "--node", &node]).stdout(Stdio::piped()).spawn();
-        let mut pausing = pausing.unwrap();
-        let mut lines = BufReader::new(pausing.stdout.take().unwrap()).lines().map(Result::unwrap);
-        assert!(lines.any(|line| line.starts_with("waiting: ") && line.contains(reason)), "{table}");
-        drop(reader);
-        assert!(lines.all(|line| !line.starts_with("kept")) && pausing.wait().unwrap().success(), "{table}");
-        assert_eq!(guest.database.sql(OBJECTS), "0");
-        resume(&guest);
-        assert!(!guest.node.process().output().contains("a restore may be"));
-    }
-}
-
-#[test]
 fn a_node_follows_a_switchover_to_a_logical_subscriber() {
     let database = Database::start(&format!("{USERS} {MORE_TABLES}"));
     let name = Balancer::before(vec![loopback(database.port())]);
@@ -183,4 +162,30 @@ fn a_node_follows_pg_upgrade() {
         *application.lock().unwrap() = Some(Psql::open(&guest.database.url()));
         resume(guest);
     });
+}
+
+mod waiting {
+    use super::*;
+
+    #[test]
+    fn a_pause_waits_for_a_table_that_is_in_use() {
+        // The first table has triggers, and the second one `REPLICA IDENTITY FULL`.
+        for (table, reason) in
+            [("users", "public.users is in use by pid"), ("posts", "public.posts cannot be undone yet")]
+        {
+            let mut guest = Guest::start(&format!("{USERS} {MORE_TABLES}"), &groups(), &[]);
+            guest.database.await_sql("SELECT relreplident FROM pg_class WHERE relname = 'posts'", "f");
+            let reader = begin(&guest.database, &format!("SELECT FROM {table}"));
+            let node = loopback(guest.node.ports().peer).to_string();
+            let pausing = forebay_command().args(["feed", "pause", "--node", &node]).stdout(Stdio::piped()).spawn();
+            let mut pausing = pausing.unwrap();
+            let mut lines = BufReader::new(pausing.stdout.take().unwrap()).lines().map(Result::unwrap);
+            assert!(lines.any(|line| line.starts_with("waiting: ") && line.contains(reason)), "{table}");
+            drop(reader);
+            assert!(lines.all(|line| !line.starts_with("kept")) && pausing.wait().unwrap().success(), "{table}");
+            assert_eq!(guest.database.sql(OBJECTS), "0");
+            resume(&guest);
+            assert!(!guest.node.process().output().contains("a restore may be"));
+        }
+    }
 }

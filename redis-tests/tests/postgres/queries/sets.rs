@@ -60,30 +60,6 @@ fn one_more_group_needs_no_statement_about_the_others() {
 }
 
 #[test]
-fn apply_succeeds_although_its_connection_breaks() {
-    let mut store = Store::on(SCHEMA, &groups("own=a"), &[]);
-    let (file, mut locker) = (tempfile::NamedTempFile::new().expect("a file"), Psql::open(&store.database.url()));
-    std::fs::write(&file, groups("new=b")).expect("the file is written");
-    locker.run("BEGIN; LOCK t").expect("the database answers");
-    let node = loopback(store.server.ports().peer).to_string();
-    let mut command = forebay_command();
-    command.args(["groups", "apply", "--node", &node]).arg(file.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut applying = command.spawn().expect("the binary can be run");
-    let mut progress = BufReader::new(applying.stderr.take().expect("a pipe")).lines();
-    assert!(progress.next().is_some_and(|line| line.expect("text").contains("checking the groups")));
-    store.server.process().pause();
-    progress.next();
-    drop(locker);
-    store.server.process().resume();
-    let output = applying.wait_with_output().expect("it ends");
-    assert!(
-        output.status.success() && String::from_utf8_lossy(&output.stdout).contains("connection broke"),
-        "{output:?}"
-    );
-    assert_eq!(values(&store.server, "own new"), "-b");
-}
-
-#[test]
 fn a_set_replaces_and_rolls_back_only_its_own_groups() {
     let store = Store::on(SCHEMA, &groups("own=a"), &[]);
     let (node, all) = (&store.server, || values(&store.server, "own both old new mail"));
@@ -179,5 +155,37 @@ fn sync_holds_if_a_broken_group_is_the_only_one_of_its_feed() {
         store.database.sql("ALTER TABLE t DROP b; UPDATE t SET a = 'c'");
         assert_eq!(store.client.command(SYNC), Reply::ok(), "{old}");
         assert!(store.get("good:1") == Reply::bulk("c") && store.get("old:1").is_error("ORIGINERR"), "{old}");
+    }
+}
+
+mod waiting {
+    use super::*;
+
+    #[test]
+    fn apply_succeeds_although_its_connection_breaks() {
+        let mut store = Store::on(SCHEMA, &groups("own=a"), &[]);
+        let (file, mut locker) = (tempfile::NamedTempFile::new().expect("a file"), Psql::open(&store.database.url()));
+        std::fs::write(&file, groups("new=b")).expect("the file is written");
+        locker.run("BEGIN; LOCK t").expect("the database answers");
+        let node = loopback(store.server.ports().peer).to_string();
+        let mut command = forebay_command();
+        command
+            .args(["groups", "apply", "--node", &node])
+            .arg(file.path())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let mut applying = command.spawn().expect("the binary can be run");
+        let mut progress = BufReader::new(applying.stderr.take().expect("a pipe")).lines();
+        assert!(progress.next().is_some_and(|line| line.expect("text").contains("checking the groups")));
+        store.server.process().pause();
+        progress.next();
+        drop(locker);
+        store.server.process().resume();
+        let output = applying.wait_with_output().expect("it ends");
+        assert!(
+            output.status.success() && String::from_utf8_lossy(&output.stdout).contains("connection broke"),
+            "{output:?}"
+        );
+        assert_eq!(values(&store.server, "own new"), "-b");
     }
 }

@@ -254,36 +254,6 @@ fn pending_writes_of_a_read_only_group_become_dead_letters() {
     assert!(letters.lines().any(|line| line.contains("row:4") && line.contains(r#""removes":true"#)), "{letters}");
 }
 
-/// The group changes while its write is in flight. The written value must not stay cached, because
-/// the new `load` returns another one.
-#[test]
-fn a_write_that_ends_after_a_group_change_is_not_cached_under_the_old_definition() {
-    let database = Database::start(SCHEMA);
-    // The blocked write must not time out during the group change. But a longer timeout would slow
-    // the test down: when a node has started, or has taken over slots, it waits for over twice this
-    // timeout before it writes to the database.
-    let mut server = start(&database, &["--origin-load-timeout", "8s"]);
-    let mut client = server.connect();
-    // A trigger holds the write up. After waiting for a lock, the node would repeat the write by
-    // the new definition.
-    database.sql(
-        "CREATE TABLE released (); \
-         CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
-           WHILE NOT EXISTS (SELECT FROM released) LOOP PERFORM pg_sleep(0.01); END LOOP; RETURN NEW; END $$; \
-         CREATE TRIGGER hold BEFORE UPDATE ON counters FOR EACH ROW EXECUTE FUNCTION hold()",
-    );
-    assert_eq!(client.command("SET counter:5 55"), Reply::ok());
-    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-    database.await_sql(waiting, "1");
-    server.apply_groups(&GROUPS.replace("SELECT hits FROM", "SELECT -hits FROM"));
-    // This reply shows that the node uses the new `load`.
-    client.await_reply("GET counter:6", &Reply::bulk("-6"));
-    database.sql("INSERT INTO released DEFAULT VALUES");
-    client.await_figure("behind_pending_keys", 0);
-    assert_eq!(database.sql("SELECT hits FROM counters WHERE id = 5"), "55");
-    client.await_reply("GET counter:5", &Reply::bulk("-55"));
-}
-
 /// Removes `write`, `save` and `remove` from all groups.
 fn without_writes(groups: &str) -> String {
     let mut is_statement = false;
@@ -319,5 +289,39 @@ trait Texts {
 impl Texts for Reply {
     fn words_of_items(&self) -> Vec<String> {
         self.items().unwrap_or_else(|| panic!("no array: {self}")).iter().map(Reply::words).collect()
+    }
+}
+
+mod waiting {
+    use super::*;
+
+    /// The group changes while its write is in flight. The written value must not stay cached, because
+    /// the new `load` returns another one.
+    #[test]
+    fn a_write_that_ends_after_a_group_change_is_not_cached_under_the_old_definition() {
+        let database = Database::start(SCHEMA);
+        // The blocked write must not time out during the group change. But a longer timeout would slow
+        // the test down: when a node has started, or has taken over slots, it waits for over twice this
+        // timeout before it writes to the database.
+        let mut server = start(&database, &["--origin-load-timeout", "8s"]);
+        let mut client = server.connect();
+        // A trigger holds the write up. After waiting for a lock, the node would repeat the write by
+        // the new definition.
+        database.sql(
+            "CREATE TABLE released (); \
+         CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+           WHILE NOT EXISTS (SELECT FROM released) LOOP PERFORM pg_sleep(0.01); END LOOP; RETURN NEW; END $$; \
+         CREATE TRIGGER hold BEFORE UPDATE ON counters FOR EACH ROW EXECUTE FUNCTION hold()",
+        );
+        assert_eq!(client.command("SET counter:5 55"), Reply::ok());
+        let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        database.await_sql(waiting, "1");
+        server.apply_groups(&GROUPS.replace("SELECT hits FROM", "SELECT -hits FROM"));
+        // This reply shows that the node uses the new `load`.
+        client.await_reply("GET counter:6", &Reply::bulk("-6"));
+        database.sql("INSERT INTO released DEFAULT VALUES");
+        client.await_figure("behind_pending_keys", 0);
+        assert_eq!(database.sql("SELECT hits FROM counters WHERE id = 5"), "55");
+        client.await_reply("GET counter:5", &Reply::bulk("-55"));
     }
 }

@@ -66,24 +66,6 @@ fn only_locked_rows_wait() {
 }
 
 #[test]
-fn a_slow_row_and_a_locked_table_hold_up_no_other_write() {
-    let database = Database::start(SCHEMA);
-    let server = Forebay::with_database(&database, GROUPS, &[]);
-    let (mut client, mut other) = (server.connect(), Psql::open(&database.url()));
-    assert_eq!(client.command("HGET user:1 name"), Reply::bulk("Ann"));
-    other.run("BEGIN; LOCK users").expect("the table is locked");
-    assert_eq!(client.command("HSET user:1 name Eva"), Reply::Integer(0));
-    set_notes(&mut client, (1..=100).map(|id| (id, if id == 50 { "slow" } else { "new" })));
-    database.await_sql(NEW_NOTES, "99");
-    other.run("COMMIT").expect("the lock is released");
-    database.await_sql("SELECT name FROM users", "Eva");
-    client.await_figure("behind_pending_keys", 1);
-    assert_eq!(client.command("SET note:50 new"), Reply::ok());
-    database.await_sql(NEW_NOTES, "100");
-    assert_eq!(client.figure("forebay", "behind_dead_letters"), 0);
-}
-
-#[test]
 fn a_write_that_does_not_fit_is_refused_and_a_value_counts_once() {
     let mut database = Database::start(SCHEMA);
     let server = Forebay::with_database(&database, GROUPS, &["--write-behind-max", "1mb"]);
@@ -95,32 +77,6 @@ fn a_write_that_does_not_fit_is_refused_and_a_value_counts_once() {
     assert_eq!([set(1, 900_000), set(2, 100_000)], [Reply::ok(), Reply::ok()]);
     assert!(set(3, 100_000).is_error("ORIGINBEHIND"));
     assert_eq!([set(1, 10), set(3, 100_000)], [Reply::ok(), Reply::ok()]);
-}
-
-/// Earlier releases have accepted writes above the limit. Here, the limit is lowered instead.
-#[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
-fn oversized_writes_of_a_journal_block_nothing_and_end() {
-    let mut database = Database::start(SCHEMA);
-    let options = ClusterOptions::with(&format!("--origin {}", database.url()));
-    let mut cluster = Cluster::start(ClusterOptions { nodes: 1, config: Some(GROUPS.to_owned()), ..options });
-    database.stop();
-    let (node, large) = (&mut cluster.nodes[0], "x".repeat(300_000));
-    for command in [format!("SET note:1 slow{large}"), format!("SET note:2 slow{large}"), format!("SET note:3 {large}")]
-    {
-        assert_eq!(node.connect().command(&command), Reply::ok());
-    }
-    node.kill();
-    node.set_env("FOREBAY_WRITE_BEHIND_MAX", "100kb");
-    node.restart();
-    let mut client = node.connect();
-    assert_eq!(client.command("SET note:4 new"), Reply::ok());
-    assert_eq!(client.command("DEL note:2"), Reply::Integer(1));
-    database.start_again();
-    client.await_figure("behind_pending_keys", 0);
-    assert_eq!(database.sql("SELECT id, length(body) FROM notes WHERE id <= 4 ORDER BY id"), "1|3\n3|300000\n4|3");
-    let letters = std::fs::read_to_string(node.data().join("dead-letters.jsonl")).expect("there is a file");
-    assert!(letters.lines().count() == 1 && letters.contains("exceeds --write-behind-max") && letters.contains(&large));
 }
 
 #[test]
@@ -169,4 +125,55 @@ fn a_shutdown_right_after_the_start_saves_what_it_can_and_reports_the_rest() {
     assert_eq!(database.sql(NEW_NOTES), "2");
     let log = node.output();
     assert!(log.lines().any(|line| line.contains("lacks pending writes") && line.contains("keys=1")), "{log}");
+}
+
+mod waiting {
+    use super::*;
+
+    #[test]
+    fn a_slow_row_and_a_locked_table_hold_up_no_other_write() {
+        let database = Database::start(SCHEMA);
+        let server = Forebay::with_database(&database, GROUPS, &[]);
+        let (mut client, mut other) = (server.connect(), Psql::open(&database.url()));
+        assert_eq!(client.command("HGET user:1 name"), Reply::bulk("Ann"));
+        other.run("BEGIN; LOCK users").expect("the table is locked");
+        assert_eq!(client.command("HSET user:1 name Eva"), Reply::Integer(0));
+        set_notes(&mut client, (1..=100).map(|id| (id, if id == 50 { "slow" } else { "new" })));
+        database.await_sql(NEW_NOTES, "99");
+        other.run("COMMIT").expect("the lock is released");
+        database.await_sql("SELECT name FROM users", "Eva");
+        client.await_figure("behind_pending_keys", 1);
+        assert_eq!(client.command("SET note:50 new"), Reply::ok());
+        database.await_sql(NEW_NOTES, "100");
+        assert_eq!(client.figure("forebay", "behind_dead_letters"), 0);
+    }
+
+    /// Earlier releases have accepted writes above the limit. Here, the limit is lowered instead.
+    #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
+    fn oversized_writes_of_a_journal_block_nothing_and_end() {
+        let mut database = Database::start(SCHEMA);
+        let options = ClusterOptions::with(&format!("--origin {}", database.url()));
+        let mut cluster = Cluster::start(ClusterOptions { nodes: 1, config: Some(GROUPS.to_owned()), ..options });
+        database.stop();
+        let (node, large) = (&mut cluster.nodes[0], "x".repeat(300_000));
+        for command in
+            [format!("SET note:1 slow{large}"), format!("SET note:2 slow{large}"), format!("SET note:3 {large}")]
+        {
+            assert_eq!(node.connect().command(&command), Reply::ok());
+        }
+        node.kill();
+        node.set_env("FOREBAY_WRITE_BEHIND_MAX", "100kb");
+        node.restart();
+        let mut client = node.connect();
+        assert_eq!(client.command("SET note:4 new"), Reply::ok());
+        assert_eq!(client.command("DEL note:2"), Reply::Integer(1));
+        database.start_again();
+        client.await_figure("behind_pending_keys", 0);
+        assert_eq!(database.sql("SELECT id, length(body) FROM notes WHERE id <= 4 ORDER BY id"), "1|3\n3|300000\n4|3");
+        let letters = std::fs::read_to_string(node.data().join("dead-letters.jsonl")).expect("there is a file");
+        assert!(
+            letters.lines().count() == 1 && letters.contains("exceeds --write-behind-max") && letters.contains(&large)
+        );
+    }
 }
