@@ -1,6 +1,7 @@
 """The description of the alerts, each with the scenario of its test.
 
-After a change, run `deploy/monitoring/generate`. Each alert needs a section in docs/alerts.md.
+After a change, run `deploy/monitoring/generate`. Each alert needs a section in docs/alerts.md, which becomes its
+`description` annotation.
 """
 
 from dataclasses import dataclass
@@ -195,7 +196,7 @@ ALERTS = [
           "sum by (job, group, table) (rate(forebay_group_emptied_total[5m])) > 0.05 and on (job, group) "
           "(sum by (job, group) (rate(forebay_group_loads_total[5m])) > 1) "
           "> 0.5 * sum by (job, group) (rate(forebay_group_reads_total[5m]))", "5m",
-          "Changes of {{ $labels.table }} keep emptying the group {{ $labels.group }}. forebay check prints the fix.",
+          "Changes of {{ $labels.table }} keep emptying the group {{ $labels.group }}.",
           {**CLUSTER, "group": "page", "table": "public.reviews"},
           {on("forebay_group_emptied_total", 'group="page", table="public.reviews"'): counter(60, 60),
            on("forebay_group_loads_total", 'group="page"'): counter(400, 900),

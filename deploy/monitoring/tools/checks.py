@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from itertools import combinations
 from pathlib import Path
 
+import advice
 import promql
 from alerts import ALERTS, Alert
 from generate import generated_files, runbook
@@ -90,7 +91,7 @@ def alert_fires_and_clears(alert: Alert) -> Faults:
     summary = re.sub(r"\{\{ \$labels\.(\w+) \}\}", lambda label: alert.labels[label[1]], alert.summary)
     firing = {
         "exp_labels": {**alert.labels, "severity": alert.severity},
-        "exp_annotations": {"summary": summary, "runbook": runbook(alert)},
+        "exp_annotations": {"summary": summary, "description": advice.description(alert.name), "runbook": runbook(alert)},
     }
     series = [
         {"series": name, "values": " ".join(f"{value:f}" for value in values)} for name, values in alert.series.items()
@@ -104,12 +105,13 @@ def alert_fires_and_clears(alert: Alert) -> Faults:
 
 
 def alerts_are_documented() -> Faults:
-    text = (ROOT / "docs/alerts.md").read_text()
-    sections = dict(re.findall(r"^## (Forebay\w+)\n(.*?)(?=^##|\Z)", text, re.MULTILINE | re.DOTALL))
+    sections = advice.sections()
     names = {alert.name for alert in ALERTS}
-    yield from (f"docs/alerts.md needs a section for {name}" for name in sorted(names - set(sections)))
     yield from (f"there is no alert {name}" for name in sorted(set(sections) - names))
     yield from (f"the section {name} needs a command" for name, section in sections.items() if "```sh" not in section)
+    # A section is also its alert's description, and a relative link leads nowhere from a pager.
+    linking = [name for name, section in sections.items() if "](" in section]
+    yield from (f"the section {name} must give its advice without links" for name in linking)
 
 
 def dashboards_and_metrics_are_documented() -> Faults:

@@ -1,8 +1,10 @@
 """Writes the dashboards and the alert rules from their descriptions."""
 
 import json
+import textwrap
 from pathlib import Path
 
+from advice import description
 from alerts import ALERTS, Alert
 from paths import DASHBOARD_FILES, RULE_FILES
 
@@ -10,7 +12,7 @@ from dashboards import DASHBOARDS
 from grafana import dashboard_json
 
 RULES_HEAD = """\
-# Generated from tools/alerts.py by deploy/monitoring/generate.
+# Generated from tools/alerts.py and docs/alerts.md by deploy/monitoring/generate.
 groups:
   - name: forebay-alerts
     rules:
@@ -39,6 +41,8 @@ def rule(alert: Alert) -> str:
           severity: {alert.severity}
         annotations:
           summary: {json.dumps(alert.summary)}
+          description: |-
+{textwrap.indent(description(alert.name), " " * 12)}
           runbook: {runbook(alert)}
 """
 
