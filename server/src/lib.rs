@@ -1,6 +1,6 @@
 //! Forebay: a Redis-wire-compatible, distributed, read-through cache in front of Postgres.
 //!
-//! docs/internals/architecture.md follows a request through these modules.
+//! docs/internals/architecture.md follows four requests through these modules.
 
 pub mod app;
 pub mod base;

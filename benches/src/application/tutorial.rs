@@ -1,4 +1,4 @@
-//! Runs docs/tutorial.md on the publishing site, and measures what its reads cost Postgres.
+//! Runs the example of docs/queries.md on the publishing site, and measures what its reads cost Postgres.
 //!
 //! The cost of the reads is that of all operations, minus that of the writes alone in a database
 //! without Forebay. So the change feed and the reverse queries count as reads.
@@ -178,9 +178,9 @@ mod tests {
     /// Pages stand for CPU time here, because they do not depend on the machine.
     #[test]
     fn the_tutorial_saves_four_fifths_of_the_reads() {
-        let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tutorial.md")).expect("the page");
+        let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/queries.md")).expect("the page");
         for command in [SUGGEST, APPLY, VERIFY] {
-            assert!(page.contains(&format!("\nforebay {command}")), "the tutorial lacks `{command}`");
+            assert!(page.contains(&format!("\nforebay {command}")), "the page lacks `{command}`");
         }
         let for_slow_machines = ["--origin-load-timeout", "30s", "--feed-down-ttl", "10m"];
         let [_, pages] = measure(1, 1500, &for_slow_machines).unwrap_or_else(|error| panic!("{error}"));

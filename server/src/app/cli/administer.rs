@@ -134,7 +134,7 @@ async fn settled_status(admin: &Admin) -> Result<Status, AdminError> {
 fn print_summary(status: &Status, out: &mut impl Write) -> io::Result<()> {
     let state = &status.state;
     let (syncing, orphaned) = (syncing_replicas(state), state.orphaned().count());
-    writeln!(out, "cluster {}, epoch {}, {} replicas of each slot", state.cluster(), state.epoch(), state.copies())?;
+    writeln!(out, "cluster {}, epoch {}, {} copies of each slot", state.cluster(), state.epoch(), state.copies())?;
     writeln!(out, "this node: {}", status.phase)?;
     if state.placement() == Placement::Together {
         writeln!(out, "placement together: one node owns all slots")?;

@@ -17,7 +17,8 @@ const PLACEHOLDERS: [(&str, &str); 2] = [("URL", "postgres://db/shop"), ("PEER",
 /// The README and the user pages, each with its text.
 fn pages() -> Vec<(String, String)> {
     let root = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-    let docs = fs::read_dir(root.join("docs")).expect("the manual").map(|entry| entry.expect("a file").path());
+    let files = |folder| fs::read_dir(root.join(folder)).expect("the manual");
+    let docs = files("docs").chain(files("docs/guides")).map(|entry| entry.expect("a file").path());
     let paths = docs.filter(|path| path.extension() == Some("md".as_ref())).chain([root.join("README.md")]);
     paths.map(|path| (path.display().to_string(), fs::read_to_string(path).expect("a page"))).collect()
 }
