@@ -15,7 +15,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from harness.servers import Postgres, environment_without_settings, postgres_program
+from harness.servers import Postgres
+from launcher import environment_without_settings, postgres_program
 
 from .report import progress
 

@@ -4,7 +4,8 @@ import socket
 from io import BufferedIOBase
 from typing import Self
 
-from harness.servers import HOST, Node
+from harness.servers import Node
+from launcher import HOST
 
 
 class Client:

@@ -10,7 +10,8 @@ from contextlib import contextmanager
 from typing import Any
 
 import psycopg
-from harness.servers import HOST, Node, Postgres, eventually
+from harness.servers import Node, Postgres
+from launcher import HOST, eventually
 
 from .client import Client, command
 from .cpu import cpu_seconds

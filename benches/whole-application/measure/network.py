@@ -1,14 +1,13 @@
 """The network between an application's host and its servers."""
 
 import statistics
-import subprocess
 import sys
 import time
 from functools import cache
-from typing import Any
 
 import psycopg
-from harness.servers import Listener, Postgres
+from harness.servers import Postgres
+from launcher import Listener
 
 from . import delay_line
 from .report import milliseconds, progress
@@ -21,10 +20,8 @@ SAMPLES = 500
 class DelayLine(Listener):
     def __init__(self, target: int, sleep: float | None = None) -> None:
         super().__init__()
-        self.arguments = [self.port, target, calibrated_sleep() if sleep is None else sleep]
-
-    def spawn(self, **options: Any) -> subprocess.Popen[bytes]:
-        return subprocess.Popen([sys.executable, "-P", delay_line.__file__, *map(str, self.arguments)], **options)
+        arguments = [self.port, target, calibrated_sleep() if sleep is None else sleep]
+        self.command = [sys.executable, "-P", delay_line.__file__, *map(str, arguments)]
 
 
 @cache

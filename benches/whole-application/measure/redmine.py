@@ -10,7 +10,7 @@ from pathlib import Path
 from urllib.parse import urlencode
 from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
-from harness.servers import HOST, postgres_program
+from launcher import HOST, postgres_program
 
 from .application import KEPT, SOURCES, Application, Article, Kind, Request
 from .route import WebProcess

@@ -8,19 +8,9 @@ import sys
 import time
 from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import Any
 
-from harness.servers import (
-    HOST,
-    WAIT_LIMIT_SECONDS,
-    Listener,
-    Node,
-    Postgres,
-    Server,
-    Sidecar,
-    free_port,
-    postgres_program,
-)
+from harness.servers import Node, Postgres, Sidecar
+from launcher import HOST, WAIT_LIMIT_SECONDS, Listener, Server, free_port, psql
 
 from .application import Application, Request
 from .cpu import busy_seconds, cpu_seconds
@@ -38,8 +28,9 @@ class Response:
 
 
 class Redis(Listener):
-    def spawn(self, **options: Any) -> subprocess.Popen[bytes]:
-        return subprocess.Popen(["redis-server", "--bind", HOST, "--port", str(self.port), "--save", ""], **options)
+    def __init__(self) -> None:
+        super().__init__()
+        self.command = ["redis-server", "--bind", HOST, "--port", str(self.port), "--save", ""]
 
 
 class AdministeredNode(Node):
@@ -55,16 +46,11 @@ class AdministeredNode(Node):
 
 
 class WebProcess(Listener):
-    # After SIGKILL, gunicorn's worker would stay.
-    stop_signal = signal.SIGTERM
-
     def __init__(self, application: Application, environment: dict[str, str]) -> None:
-        super().__init__()
+        # After SIGKILL, gunicorn's worker would stay.
+        super().__init__(environment=environment, stop_signal=signal.SIGTERM)
         self.application = application
-        self.environment = environment
-
-    def spawn(self, **options: Any) -> subprocess.Popen[bytes]:
-        return subprocess.Popen(self.application.command(self.port), env=self.environment, **options)
+        self.command = [*application.command(self.port)]
 
     def send(self, request: Request) -> Response:
         connection = http.client.HTTPConnection(HOST, self.port, timeout=WAIT_LIMIT_SECONDS)
@@ -120,8 +106,7 @@ class Route:
         return self.processes[number % PROCESSES].send(request)
 
     def psql(self, *arguments: str) -> None:
-        command = [postgres_program("psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", self.postgres.url()]
-        subprocess.run([*command, *arguments], stdout=subprocess.DEVNULL, check=True)
+        psql(self.postgres.url(), *arguments)
 
     def cpu_seconds(self) -> dict[str, float]:
         return {

@@ -8,7 +8,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 
-from harness.servers import HOST, Node, Postgres, environment_without_settings, eventually, free_port
+from harness.servers import Node, Postgres
+from launcher import HOST, environment_without_settings, eventually, free_port
 
 from .client import Client, command
 from .cpu import cpu_seconds

@@ -14,7 +14,8 @@ from pathlib import Path
 from threading import Event
 
 import psycopg
-from harness.servers import Node, Postgres, Sidecar, eventually, postgres_program
+from harness.servers import Node, Postgres, Sidecar
+from launcher import eventually, postgres_program
 
 from .lookups import COMMITS_A_SECOND, DRIVER_LOOKUP, SCHEMA, USERS, WRITERS
 from .report import milliseconds, percentile, print_table, ratio

@@ -11,8 +11,9 @@ from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
+from launcher import WAIT_LIMIT_SECONDS, environment_without_settings, postgres_program
+
 from .scenes import COPY_SCENE, DRIVER_SCENE, ORM_SCENE, Source, Step
-from .servers import WAIT_LIMIT_SECONDS, environment_without_settings, postgres_program
 
 SOURCES = Path(__file__).parent.parent / "programs"
 TARGET = Path(os.environ["CARGO_TARGET_DIR"])

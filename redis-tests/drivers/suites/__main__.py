@@ -8,7 +8,8 @@ from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness.servers import HOST, Node, Postgres, environment_without_settings
+from harness.servers import Node, Postgres
+from launcher import HOST, environment_without_settings
 
 from .projects import KEPT, SUITES, Outcomes, Run, Suite
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
 
-from harness.servers import postgres_program
+from launcher import postgres_program
 
 KEPT = Path(os.environ["CARGO_TARGET_DIR"]) / "suites"
 # Each test's name, and passed, skipped, reordered or failed. Details can follow that word.

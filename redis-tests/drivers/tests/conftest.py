@@ -4,7 +4,8 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from harness.servers import Forebay, Node, Postgres, eventually
+from harness.servers import Forebay, Node, Postgres
+from launcher import eventually
 
 DATABASE = USER = "shop"
 PASSWORD = "secret"

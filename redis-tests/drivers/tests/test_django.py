@@ -2,7 +2,6 @@
 
 import json
 import signal
-import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -12,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from harness.programs import SOURCES, environment
-from harness.servers import HOST, WAIT_LIMIT_SECONDS, Listener
+from launcher import HOST, WAIT_LIMIT_SECONDS, Listener
 
 WORKERS = 4
 REQUESTS = 200
@@ -20,17 +19,12 @@ RACES = 20
 
 
 class Site(Listener):
-    # After SIGKILL, the workers would stay.
-    stop_signal = signal.SIGINT
-
     def __init__(self, database_url):
-        super().__init__()
-        self.database_url = database_url
-
-    def spawn(self, **options):
+        # After SIGKILL, the workers would stay.
+        super().__init__(environment=environment(database_url), stop_signal=signal.SIGINT)
         command = [Path(sys.executable).with_name("pyuwsgi"), "--master", f"--processes={WORKERS}", "--need-app"]
         command += [f"--http-socket={HOST}:{self.port}", f"--pythonpath={SOURCES / 'python'}", "--module=django_site"]
-        return subprocess.Popen(command, env=environment(self.database_url), **options)
+        self.command = command
 
     def get(self, path):
         with closing(HTTPConnection(HOST, self.port, timeout=WAIT_LIMIT_SECONDS)) as connection:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from harness.programs import CLIENTS, environment
-from harness.servers import HOST, WAIT_LIMIT_SECONDS
+from launcher import HOST, WAIT_LIMIT_SECONDS
 
 CASES = Path(__file__).with_name("node_postgres.test.mjs")
 

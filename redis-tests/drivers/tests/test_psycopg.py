@@ -7,7 +7,7 @@ from ipaddress import ip_interface
 
 import psycopg
 import pytest
-from harness.servers import eventually
+from launcher import eventually
 from psycopg.types.json import Jsonb
 from psycopg_pool import ConnectionPool
 

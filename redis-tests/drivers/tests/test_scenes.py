@@ -6,7 +6,7 @@ from itertools import takewhile
 import pytest
 from harness.programs import PROGRAMS
 from harness.scenes import Source, step
-from harness.servers import eventually
+from launcher import eventually
 
 NAMES = [pytest.param(name, marks=[] if each.is_quick else [pytest.mark.long]) for name, each in PROGRAMS.items()]
 # More than a port needs to learn a query.
