@@ -9,16 +9,14 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from launcher import Failure
+
 Command = list[str | Path]
 
 EXAMPLES = Path(__file__).resolve().parent.parent
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or EXAMPLES.parent / "target").resolve()
 INSTALLED = TARGET / "examples"
 NODE_MODULES = EXAMPLES / "node_modules"
-
-
-class Failure(Exception):
-    """A problem that the user can fix. Its text says how."""
 
 
 def command_of(source: Path) -> Command:
@@ -36,14 +34,6 @@ def forebay() -> Path:
     build: Command = [cargo, "build", "--locked", "--package", "forebay", "--target-dir", TARGET]
     subprocess.run(build, cwd=EXAMPLES.parent, check=True)
     return TARGET / "debug/forebay"
-
-
-def postgres(program: str) -> Path:
-    """A program of PostgreSQL. Debian and Ubuntu keep the server's programs off the PATH."""
-    versions = sorted(Path("/usr/lib/postgresql").glob("[1-9][0-9]/bin"), reverse=True)
-    folders = [os.environ.get("POSTGRES_BIN"), *os.get_exec_path(), *map(str, versions)]
-    hint = "install the PostgreSQL server (apt install postgresql), or set POSTGRES_BIN to its bin folder"
-    return find(program, hint, os.pathsep.join(filter(None, folders)))
 
 
 def python() -> Path:
