@@ -4,7 +4,6 @@ import json
 import os
 import re
 import secrets
-import shutil
 import signal
 import subprocess
 import sys
@@ -17,9 +16,9 @@ from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 from fargate import GATEWAY, Fargate, Task, TrialError, run, wait_until
+from launcher import Failure, Postgres, psql
 from offline_terraform import AWS, Terraform, resources
 
-POSTGRES = Path("/usr/lib/postgresql/15/bin")
 ZONES = ["eu-west-1a", "eu-west-1b", "eu-west-1c"]
 KEYS = [f"plain:{number}" for number in range(1000)]
 # A plan cannot know the ARN of a new secret, and a container definition with one unknown value is
@@ -87,7 +86,7 @@ def inside(scratch: Path) -> int:
         trial.run_the_admin_task()
         trial.replace_all_nodes_at_once()
         trial.count_replicas_without_a_write()
-    except (TrialError, AssertionError, subprocess.TimeoutExpired):
+    except (TrialError, Failure, AssertionError, subprocess.TimeoutExpired):
         for task in trial.fargate.tasks:
             print(
                 f"---- {task.name} at {task.address}",
@@ -145,10 +144,17 @@ class Trial:
         self.user, self.secret = url.username, parameters["aws_secret"].split(":")[6]
         self.fargate.secrets.create_secret(Name=self.secret)
         self.fargate.hosts[url.hostname] = GATEWAY
-        directory.mkdir()
-        shutil.chown(directory, "postgres")
-        as_postgres = {"user": "postgres", "cwd": directory}
-        run(POSTGRES / "initdb", "--no-sync", "-D", directory, **as_postgres)
+        settings = {
+            "listen_addresses": GATEWAY,
+            "unix_socket_directories": str(directory),
+            "ssl": "on",
+            "ssl_cert_file": str(directory / "server.crt"),
+            "ssl_key_file": str(directory / "server.key"),
+            "wal_level": "logical",
+            "dynamic_shared_memory_type": "mmap",
+        }
+        hba = "local all all trust\nhostssl all all all scram-sha-256\n"
+        postgres = Postgres(directory=directory, port=5432, settings=settings, hba=hba)
         new_key = "req -x509 -newkey rsa:2048 -nodes"
         authority = f"{new_key} -subj /CN=authority -keyout ca.key -out ca.crt"
         certificate = (
@@ -156,33 +162,20 @@ class Trial:
             f" -addext subjectAltName=DNS:{url.hostname} -addext basicConstraints=CA:FALSE"
         )
         for command in (authority, certificate):
-            run("openssl", *command.split(), **as_postgres)
+            postgres.run("openssl", *command.split())
         # The image's build puts RDS' bundle there.
         bundle = self.fargate.image / parameters["sslrootcert"][1:]
         bundle.write_text((directory / "ca.crt").read_text())
-        (directory / "pg_hba.conf").write_text(
-            "local all all trust\nhostssl all all all scram-sha-256\n"
-        )
-        settings = f"-h {GATEWAY} -k {directory} -c ssl=on -c wal_level=logical -c dynamic_shared_memory_type=mmap"
-        run(
-            POSTGRES / "pg_ctl",
-            "start",
-            "-D",
-            directory,
-            "-l",
-            "log",
-            "-o",
-            settings,
-            **as_postgres,
-        )
-        psql = [POSTGRES / "psql", "-v", "ON_ERROR_STOP=1", "-h", directory, "-U", "postgres"]
-        run(*psql, "-c", "CREATE ROLE rds_replication", "-c", f"CREATE DATABASE {url.path[1:]}")
-        self.psql = [*psql, url.path[1:]]
-        run(*self.psql, "-f", AWS.parent / "postgres" / "shop.sql")
+        # It stops with the trial's namespaces.
+        postgres.start()
+        login = f"host={directory} user=postgres"
+        psql(login, "-c", "CREATE ROLE rds_replication", "-c", f"CREATE DATABASE {url.path[1:]}")
+        self.database = f"{login} dbname={url.path[1:]}"
+        psql(self.database, "-f", AWS.parent / "postgres" / "shop.sql")
         variables = ["-v", "tables=products, stock, customers", "-v", f"password={self.store_new_password()}"]
-        run(*self.psql, "-f", AWS / "role.sql", *variables)
+        psql(self.database, "-f", AWS / "role.sql", *variables)
         # On RDS, rds_replication gives this right.
-        run(*self.psql, "-c", f"ALTER ROLE {self.user} REPLICATION")
+        psql(self.database, "-c", f"ALTER ROLE {self.user} REPLICATION")
 
     def store_new_password(self) -> str:
         """The password is not valid in a URL."""
@@ -256,7 +249,7 @@ class Trial:
         wait_until(
             "a product is loaded", lambda: '"price"' in self.redis("GET", "product:42")
         )
-        run(*self.psql, "-c", f"UPDATE products SET name = '{name}' WHERE id = 42")
+        psql(self.database, "-c", f"UPDATE products SET name = '{name}' WHERE id = 42")
         wait_until(
             "the UPDATE invalidates the product",
             lambda: name in self.redis("GET", "product:42"),
@@ -302,12 +295,12 @@ class Trial:
     def rotate_the_password(self) -> None:
         with step("the database's password rotates, and the nodes log in again"):
             password = self.store_new_password()
-            run(*self.psql, "-c", f"ALTER ROLE {self.user} PASSWORD '{password}'")
+            psql(self.database, "-c", f"ALTER ROLE {self.user} PASSWORD '{password}'")
             sessions = f"pg_stat_activity WHERE usename = '{self.user}'"
-            run(*self.psql, "-c", f"SELECT pg_terminate_backend(pid) FROM {sessions}")
+            psql(self.database, "-c", f"SELECT pg_terminate_backend(pid) FROM {sessions}")
             wait_until(
                 "the feed has logged in",
-                lambda: "streaming" in run(*self.psql, "-c", "TABLE pg_stat_replication"),
+                lambda: "streaming" in psql(self.database, "-c", "TABLE pg_stat_replication"),
             )
             self.check_invalidation()
 

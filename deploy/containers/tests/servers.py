@@ -1,44 +1,31 @@
 """Postgres and Prometheus for the tasks of the stand-in for Fargate."""
 
 import json
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from fargate import GATEWAY
+from launcher import Postgres, psql
 from prometheus import Prometheus
-from shell import DEPLOY, run
+from shell import DEPLOY
 
 DATABASE_URL = f"postgres://shop@{GATEWAY}/postgres"
 
 
-def postgres_program(name: str) -> Path:
-    return max(Path("/usr/lib/postgresql").glob(f"*/bin/{name}"))
-
-
 def sql(statement: str) -> list[str]:
-    return run(postgres_program("psql"), "-XAt", "-v", "ON_ERROR_STOP=1", "-c", statement, DATABASE_URL).splitlines()
+    return psql(DATABASE_URL, "-c", statement).splitlines()
 
 
 @contextmanager
 def running_postgres(directory: Path) -> Iterator[None]:
     """It has the example data. It needs no password, because only the tasks are in its network."""
-    directory.mkdir()
-    shutil.chown(directory, "postgres")
-
-    def as_postgres(program: str, *arguments: str) -> None:
-        run(postgres_program(program), "-D", directory, *arguments, user="postgres", cwd=directory)
-
-    as_postgres("initdb", "--no-sync", "--encoding=UTF8", "--username=shop")
-    (directory / "pg_hba.conf").write_text("host all all samenet trust\n")
-    as_postgres("pg_ctl", "start", "-l", "log", "-o", f"-h {GATEWAY} -k '' -c wal_level=logical -c fsync=off")
-    try:
+    settings = {"listen_addresses": GATEWAY, "wal_level": "logical", "fsync": "off"}
+    hba = "host all all samenet trust\n"
+    with Postgres(directory=directory, port=5432, superuser="shop", settings=settings, hba=hba):
         sql((DEPLOY / "postgres/shop.sql").read_text())
         yield
-    finally:
-        as_postgres("pg_ctl", "stop", "--mode=immediate")
 
 
 @contextmanager

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import redis
+from launcher import Failure
 
 DEPLOY = Path(__file__).resolve().parents[2]
 ENGINE = os.environ["ENGINE"]
@@ -35,7 +36,7 @@ def wait_for(expected: object, observe: Callable[[], object], timeout: float = T
     while True:
         try:
             found = observe()
-        except (CommandError, OSError, redis.RedisError) as error:
+        except (CommandError, Failure, OSError, redis.RedisError) as error:
             found = error
         if found == expected:
             return

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from failure import Failure
+from launcher import Failure
 
 Command = list[str]
 

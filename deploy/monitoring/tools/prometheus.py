@@ -7,7 +7,7 @@ import urllib.parse
 import urllib.request
 from typing import Any, NamedTuple
 
-from failure import Failure
+from launcher import Failure
 
 TIMEOUT_SECONDS = 20
 

@@ -3,26 +3,25 @@
 import json
 import os
 import shutil
-import signal
-import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 
-from failure import Failure
+from launcher import Failure, Postgres, Server, free_port, psql
 from paths import CLOUDWATCH_CONFIG, MONITORING, ROOT, RULE_FILES
-from processes import Processes
 from prometheus import Prometheus
 
 CLIENTS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "clients"
-POSTGRES = Path("/usr/lib/postgresql/15/bin")
 NODES = 3
 SCRAPE_INTERVAL = "2s"
+# The longest wait for a server. A build without optimization on a busy machine is slow.
+DEADLINE_SECONDS = 300
 
 
 class Stack:
-    def __init__(self, processes: Processes) -> None:
-        self.processes = processes
-        self.folder = processes.folder
-        self.postgres_port = processes.free_port()
+    def __init__(self, cleanup: ExitStack) -> None:
+        self.cleanup = cleanup
+        self.servers: dict[str, Server] = {}
+        self.postgres_port = free_port()
         self.database = f"postgres://shop@127.0.0.1:{self.postgres_port}/postgres"
         self.client_ports: list[int] = []
         # The addresses that Prometheus scrapes, by job.
@@ -39,10 +38,10 @@ class Stack:
         settled = f"count(max by (instance) (forebay_unsettled_slots) == 0) == {NODES}"
         complete = f'min(forebay_cluster_members{{standing="up"}}) == {NODES}'
         for name, event, query in [
-            ("prometheus", "reach all targets", "min(up) == 1"),
-            ("node-1", "settle its cluster", f"{settled} and {complete}"),
-            ("node-1", "follow the change feed", "forebay_feed_following == 1"),
-            ("yace", "export metrics", "aws_applicationelb_request_count_sum"),
+            ("prometheus", "all targets", "min(up) == 1"),
+            ("node-1", "a settled cluster", f"{settled} and {complete}"),
+            ("node-1", "the change feed", "forebay_feed_following == 1"),
+            ("yace", "its metrics", "aws_applicationelb_request_count_sum"),
         ]:
             self.wait_for_result(prometheus, name, event, query)
         return prometheus
@@ -54,28 +53,23 @@ class Stack:
             except Failure:
                 return False
 
-        self.processes.wait_until(name, event, has_result)
+        self.servers[name].wait_until(event, has_result, self.servers.values())
+
+    def launch(self, name: str, server: Server, environment: dict[str, str] | None = None) -> None:
+        """Starts a server with only this environment, so that none of the user's keys or settings reach it."""
+        server.environment = {"HOME": str(server.directory), **(environment or {})}
+        server.name, server.limit_seconds, server.is_detached = name, DEADLINE_SECONDS, True
+        self.servers[name] = self.cleanup.enter_context(server)
 
     def start_postgres(self) -> None:
-        data = self.folder / "postgres"
-        data.mkdir()
-        # Postgres refuses to run as root.
-        user = "nobody" if os.geteuid() == 0 else None
-        if user:
-            self.folder.chmod(0o711)
-            shutil.chown(data, user)
-        run([POSTGRES / "initdb", "--no-sync", "--auth=trust", "--username=shop", data], user)
-        settings = [f"--port={self.postgres_port}", "--listen_addresses=127.0.0.1", "--unix_socket_directories="]
-        command = [str(POSTGRES / "postgres"), "-D", str(data), *settings, "--wal_level=logical", "--fsync=off"]
-        self.processes.start("postgres", command, user=user, end_by=signal.SIGQUIT)
-        self.wait_for_line("postgres", "ready to accept connections")
+        settings = {"wal_level": "logical", "fsync": "off"}
+        self.launch("postgres", Postgres(port=self.postgres_port, superuser="shop", settings=settings))
         self.run_sql((ROOT / "deploy/postgres/shop.sql").read_text())
 
     def run_sql(self, sql: str) -> None:
-        run([POSTGRES / "psql", "--no-psqlrc", self.database, "--command", sql])
+        psql(self.database, "--command", sql)
 
     def start_nodes(self, forebay: Path) -> None:
-        free_port = self.processes.free_port
         peer_ports = [free_port() for _ in range(NODES)]
         shared = ["--origin", self.database, "--groups", str(ROOT / "deploy/groups.toml"), "--maxmemory", "64mb"]
         shared += ["--bootstrap-expect", str(NODES), "--threads", "1", "--direct-port", "off", "--http-port", "off"]
@@ -84,16 +78,16 @@ class Stack:
             self.client_ports.append(free_port())
             own = [f"--port={self.client_ports[-1]}", f"--peer-port={peer_port}", f"--raft-port={free_port()}"]
             own += [f"--metrics-port={self.target('forebay').split(':')[1]}", f"--data-dir=node-{number}"]
-            self.processes.start(f"node-{number}", [forebay, *shared, *own])
+            self.launch(f"node-{number}", Server([forebay, *shared, *own]))
 
     def start_experiments(self, folder: Path) -> None:
         flags = ["--collector.disable-defaults", "--collector.textfile", f"--collector.textfile.directory={folder}"]
         flags += ["--web.disable-exporter-metrics", f"--web.listen-address={self.target('experiments')}"]
-        self.processes.start("node_exporter", [program("prometheus-node-exporter"), *flags])
+        self.launch("node_exporter", Server([program("prometheus-node-exporter"), *flags]))
 
     def start_aws(self) -> dict[str, str]:
         """Starts the stand-in for AWS. Returns the environment in which an SDK talks only to it."""
-        port = self.processes.free_port()
+        port = free_port()
         environment = {
             "AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}",
             "AWS_EC2_METADATA_DISABLED": "true",
@@ -103,13 +97,14 @@ class Stack:
             "AWS_DEFAULT_REGION": "us-east-1",
         }
         command = [CLIENTS / "moto/bin/python", MONITORING / "tools/aws_mock.py"]
-        self.processes.start("moto", [*command, str(port)], {**environment, "PYTHONPATH": str(CLIENTS / "cbor2")})
+        self.launch("moto", Server([*command, str(port)]), {**environment, "PYTHONPATH": str(CLIENTS / "cbor2")})
         return environment
 
     def start_cloudwatch_exporter(self, aws: dict[str, str]) -> None:
-        self.wait_for_line("moto", "samples are ready")
+        moto = self.servers["moto"]
+        moto.wait_until("its samples", lambda: "samples are ready" in moto.log(), self.servers.values())
         flags = [f"--config.file={CLOUDWATCH_CONFIG}", f"--listen-address={self.target('cloudwatch')}"]
-        self.processes.start("yace", [CLIENTS / "yace", *flags, "--scraping-interval=60"], aws)
+        self.launch("yace", Server([CLIENTS / "yace", *flags, "--scraping-interval=60"]), aws)
 
     def start_prometheus(self) -> Prometheus:
         config = {
@@ -119,29 +114,21 @@ class Stack:
                 {"job_name": job, "static_configs": [{"targets": targets}]} for job, targets in self.targets.items()
             ],
         }
-        (self.folder / "prometheus.yml").write_text(json.dumps(config))
-        address = f"127.0.0.1:{self.processes.free_port()}"
+        address = f"127.0.0.1:{free_port()}"
         flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=prometheus", f"--web.listen-address={address}"]
-        self.processes.start("prometheus", [program("prometheus"), *flags])
+        server = Server([program("prometheus"), *flags])
+        (server.directory / "prometheus.yml").write_text(json.dumps(config))
+        self.launch("prometheus", server)
         return Prometheus(f"http://{address}")
 
     def target(self, job: str) -> str:
         """A new address that Prometheus will scrape."""
-        address = f"127.0.0.1:{self.processes.free_port()}"
+        address = f"127.0.0.1:{free_port()}"
         self.targets.setdefault(job, []).append(address)
         return address
-
-    def wait_for_line(self, name: str, text: str) -> None:
-        self.processes.wait_until(name, "start", lambda: text in self.processes.log(name))
 
 
 def program(name: str) -> str:
     if path := shutil.which(name):
         return path
     raise Failure(f"{name} is missing. Run `deploy/monitoring/setup trial`.")
-
-
-def run(command: list[str | Path], user: str | None = None) -> None:
-    done = subprocess.run(command, user=user, cwd="/", env={}, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise Failure(f"{Path(command[0]).name} failed: {done.stderr.strip()}")

@@ -9,15 +9,13 @@ import os
 import signal
 import subprocess
 import sys
-import tempfile
-from contextlib import closing
+from contextlib import ExitStack
 from pathlib import Path
 
-from failure import Failure
+from launcher import Failure
 from load import run_load
 from panel_values import print_alert_inputs, print_panels
 from paths import MONITORING, ROOT
-from processes import Processes
 from prometheus import Prometheus
 from stack import Stack
 
@@ -78,9 +76,9 @@ def query_own(experiments: Path) -> list[bool]:
     if subprocess.run([MONITORING / "setup", "trial"], check=False).returncode != 0:
         raise Failure("A program could not be installed. Correct the fault above, and start the trial again.")
     os.environ["no_proxy"] = "127.0.0.1"
-    with tempfile.TemporaryDirectory(prefix="forebay-panels-") as folder, closing(Processes(Path(folder))) as processes:
+    with ExitStack() as cleanup:
         print("trial: starting the servers", file=sys.stderr)
-        stack = Stack(processes)
+        stack = Stack(cleanup)
         prometheus = stack.start(forebay, experiments)
         print(f"trial: {LOAD_SECONDS} s of load; Prometheus is at {prometheus.url}", file=sys.stderr)
         run_load(stack.client_ports, LOAD_SECONDS, stack.run_sql)
