@@ -165,8 +165,10 @@ fn cluster_remove_removes_a_dead_node() {
     let status = cluster.command(1, &["status"]).unwrap_or_else(|words| panic!("status: {words}"));
     assert!(ids.iter().all(|id| status.contains(id)), "{ids:?} in:\n{status}");
     cluster.nodes[3].kill();
-    // The cluster declares the node dead after about a second. Until then `remove` refuses, because
-    // the node still has slots.
+    let refusal = cluster.command(0, &["remove", &ids[0]]).expect_err("a running node is not removed");
+    assert!(refusal.contains("still holds slots"), "{refusal}");
+    let warns = |status: String| status.contains("is down, so slots may lack a copy");
+    assert!(eventually(TIMEOUT, || cluster.command(0, &["status"]).is_ok_and(warns)), "the status has no warning");
     let is_removed = eventually(TIMEOUT, || match cluster.command(0, &["remove", &ids[3]]) {
         Ok(_) => true,
         Err(words) => {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::Status;
 use forebay_cluster::membership::admin::{Admin, AdminError};
-use forebay_cluster::state::{Applied, ClusterState, Member, Placement, StateChange};
+use forebay_cluster::state::{Applied, ClusterState, Member, MemberStatus, Placement, StateChange};
 use forebay_cluster::{NodeNumber, PeerTlsError};
 use forebay_origin::Diagnostic;
 
@@ -150,6 +150,9 @@ fn print_summary(status: &Status, out: &mut impl Write) -> io::Result<()> {
     for (number, fault) in bad_disks {
         let (reason, (owned, _)) = (fault.reason.escape_debug(), held(state, number));
         writeln!(out, "warning: node {number} has a bad disk, and owns {owned} slots: {reason}")?;
+    }
+    for member in state.members().filter(|member| member.status == MemberStatus::Down) {
+        writeln!(out, "warning: node {} is down, so slots may lack a copy until it is back", member.number)?;
     }
     if state.is_a_pair() {
         writeln!(out, "warning: {PAIR}")?;
