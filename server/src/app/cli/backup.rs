@@ -94,8 +94,9 @@ fn restore(
     let was_open = is_open(&server);
     let ends_open = saved.leaves_open(was_open)?;
     if !options.replaces {
-        let refuse =
-            |problem| Err(format!("{problem}, so nothing was changed\n  hint: pass --replace if that is meant").into());
+        let refuse = |problem| {
+            Err(format!("{problem}, so nothing was changed\n  hint: pass --replace if that is meant; keys that the backup lacks stay").into())
+        };
         if saved.would_replace(&present) || has_contents(&server)? {
             return refuse("the backup would replace the cluster's keys, functions, users or applied groups");
         }

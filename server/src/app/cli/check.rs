@@ -211,9 +211,11 @@ impl Findings {
         } else if !self.groups.is_empty() {
             writeln!(f, "  --verbose lists each group with its key and its rules")?;
         }
-        let count = self.groups.len();
-        let groups = if count == 1 { "group is" } else { "groups are" };
-        writeln!(f, "ok: the origin answers, and {count} {groups} prepared")
+        match self.groups.len() {
+            0 => writeln!(f, "ok: the origin answers"),
+            1 => writeln!(f, "ok: the origin answers, and 1 group is prepared"),
+            count => writeln!(f, "ok: the origin answers, and {count} groups are prepared"),
+        }
     }
 
     fn write_groups(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
