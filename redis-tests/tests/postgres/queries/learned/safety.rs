@@ -2,6 +2,7 @@
 
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::films::group;
+use forebay_redis_tests::learned::Answer;
 use forebay_redis_tests::reply::Reply;
 
 use super::{SCHEMA, start};
@@ -99,7 +100,7 @@ const SAFE: [&str; 14] = [
     "(WITH RECURSIVE r(n) AS (SELECT 1 UNION SELECT n FROM r) SELECT max(n) FROM r, generate_series(1, 2))",
 ];
 
-/// Learning is slow, so this test has only some of the unsafe values.
+/// Each query costs a round of learning, so this test has only some of the unsafe values.
 #[test]
 fn a_learned_query_is_cached_only_if_all_its_parts_are_safe() {
     let mut store = start(OBJECTS, &[]);
@@ -108,7 +109,7 @@ fn a_learned_query_is_cached_only_if_all_its_parts_are_safe() {
     let texts = Vec::from_iter(
         refused.iter().map(|it| it.0).chain(SAFE).map(|it| format!("SELECT {it} FROM users WHERE id = 1")),
     );
-    let answers = store.client.learn(&Vec::from_iter(texts.iter().map(|sql| (&**sql, "[]"))));
+    let answers = learn_at_once(&mut store, &Vec::from_iter(texts.iter().map(|sql| (&**sql, "[]"))));
     for (at, (sql, answer)) in texts.iter().zip(answers).enumerate() {
         match refused.get(at) {
             Some((_, words)) => assert!(answer.refusal().is_some_and(|it| it.contains(words)), "{sql}: {answer:?}"),
@@ -200,9 +201,16 @@ fn a_list_is_cached_only_if_its_array_compares_as_the_list_does() {
             queries.push((sql, format!(r#"["{one}","{other}"]"#), is_cached.then(|| format!(r#"[["{count}"]]"#))));
         }
     }
-    let answers = store.client.learn(&Vec::from_iter(queries.iter().map(|(sql, values, _)| (&**sql, &**values))));
+    let answers =
+        learn_at_once(&mut store, &Vec::from_iter(queries.iter().map(|(sql, values, _)| (&**sql, &**values))));
     for ((sql, _, rows), answer) in queries.iter().zip(answers) {
         assert_eq!(answer.rows(), rows.as_deref(), "{sql}: {answer:?}");
         assert!(answer.refusal().is_none_or(|reason| reason.contains("another type")), "{sql}: {answer:?}");
     }
+}
+
+/// Without the learner's usual pauses, which grow with the load of the machine.
+fn learn_at_once(store: &mut Store, queries: &[(&str, &str)]) -> Vec<Answer> {
+    assert_eq!(store.client.command("DEBUG LEARN-AT-FIRST-SIGHT"), Reply::ok());
+    store.client.learn(queries)
 }
