@@ -117,7 +117,7 @@ fn without(mutation: Mutation) -> Check {
     }
 }
 
-mod checkers {
+mod alone {
     use super::*;
 
     #[test]
