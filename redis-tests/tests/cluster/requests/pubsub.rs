@@ -118,22 +118,6 @@ fn server_sent_events(node: &NodeProcess, path: &str) -> impl FnMut() -> String 
 mod faults {
     use super::*;
 
-    #[test]
-    fn node_that_was_declared_down_repeats_no_message() {
-        let cluster = Cluster::start(ClusterOptions::default());
-        let mut subscriber = cluster.nodes[0].connect().subscribed("SUBSCRIBE news");
-        cluster.nodes[1].pause();
-        // This is confirmed only when the paused node is declared down.
-        let _other = cluster.nodes[0].connect().subscribed("SUBSCRIBE other");
-        cluster.nodes[1].resume();
-        cluster.await_settled();
-        let mut publisher = publisher_with_audience(&cluster.nodes[1], 1);
-        for number in 0..20 {
-            assert_eq!(publisher.command(&format!("PUBLISH news {number}")), Reply::Integer(1));
-            assert_eq!(subscriber.next_message(), format!("news {number}"));
-        }
-    }
-
     /// A message is confirmed when its PUBLISH has a reply.
     #[test]
     fn killed_node_loses_only_unconfirmed_messages() {
@@ -267,5 +251,21 @@ mod alone {
             "{publishers} publishers, {} subscribers: {messages} messages, each once and in order",
             10 * publishers
         );
+    }
+
+    #[test]
+    fn node_that_was_declared_down_repeats_no_message() {
+        let cluster = Cluster::start(ClusterOptions::default());
+        let mut subscriber = cluster.nodes[0].connect().subscribed("SUBSCRIBE news");
+        cluster.nodes[1].pause();
+        // This is confirmed only when the paused node is declared down.
+        let _other = cluster.nodes[0].connect().subscribed("SUBSCRIBE other");
+        cluster.nodes[1].resume();
+        cluster.await_settled();
+        let mut publisher = publisher_with_audience(&cluster.nodes[1], 1);
+        for number in 0..20 {
+            assert_eq!(publisher.command(&format!("PUBLISH news {number}")), Reply::Integer(1));
+            assert_eq!(subscriber.next_message(), format!("news {number}"));
+        }
     }
 }

@@ -105,31 +105,6 @@ mod faults {
         cluster.await_settled();
         assert_eq!(cluster.nodes[0].connect().command("FCALL waiting 0"), Reply::Integer(0));
     }
-
-    /// ioredis sends a script's text once on each connection, and its name from then on.
-    #[test]
-    fn script_of_a_failed_eval_is_cached() {
-        let mut cluster = Cluster::start(ClusterOptions::with(TOGETHER));
-        let owner = cluster.owner_of("key");
-        let [other, left] = cluster.others(owner)[..] else { panic!("three nodes") };
-        let [mut plain, mut queueing] = [(); 2].map(|()| cluster.nodes[left].connect());
-        cluster.nodes[owner].kill();
-        cluster.nodes[other].kill();
-        plain.begin("EVAL 'return 1' 1 key");
-        assert_eq!(queueing.command("MULTI"), Reply::ok());
-        assert_eq!(queueing.command("EVAL 'return 2' 1 key").words(), "QUEUED");
-        for reply in [queueing.command("EXEC"), plain.next_reply()] {
-            assert!(reply.is_error("CLUSTERDOWN") || reply.is_error("UNSURE"), "{reply}");
-        }
-
-        cluster.nodes[owner].restart();
-        cluster.nodes[other].restart();
-        cluster.await_settled();
-        let names = ["e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "7f923f79fe76194c868d7e1d0820de36700eb649"];
-        for (number, name) in (1..).zip(names) {
-            assert_eq!(plain.command(&format!("EVALSHA {name} 1 key")), Reply::Integer(number));
-        }
-    }
 }
 
 fn await_busy(client: &mut Connection) {
@@ -206,5 +181,30 @@ mod alone {
         assert!(cluster.nodes[owner].await_end().success());
         client.await_reply("GET k", &Reply::bulk("before"));
         assert!(client.command("GET new").is_nil());
+    }
+
+    /// ioredis sends a script's text once on each connection, and its name from then on.
+    #[test]
+    fn script_of_a_failed_eval_is_cached() {
+        let mut cluster = Cluster::start(ClusterOptions::with(TOGETHER));
+        let owner = cluster.owner_of("key");
+        let [other, left] = cluster.others(owner)[..] else { panic!("three nodes") };
+        let [mut plain, mut queueing] = [(); 2].map(|()| cluster.nodes[left].connect());
+        cluster.nodes[owner].kill();
+        cluster.nodes[other].kill();
+        plain.begin("EVAL 'return 1' 1 key");
+        assert_eq!(queueing.command("MULTI"), Reply::ok());
+        assert_eq!(queueing.command("EVAL 'return 2' 1 key").words(), "QUEUED");
+        for reply in [queueing.command("EXEC"), plain.next_reply()] {
+            assert!(reply.is_error("CLUSTERDOWN") || reply.is_error("UNSURE"), "{reply}");
+        }
+
+        cluster.nodes[owner].restart();
+        cluster.nodes[other].restart();
+        cluster.await_settled();
+        let names = ["e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "7f923f79fe76194c868d7e1d0820de36700eb649"];
+        for (number, name) in (1..).zip(names) {
+            assert_eq!(plain.command(&format!("EVALSHA {name} 1 key")), Reply::Integer(number));
+        }
     }
 }
